@@ -38,7 +38,9 @@ def add_and_delete(lab: Lab, laptop: Laptop, address: str) -> tuple[float, float
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--runs", type=int, default=10)
     runs = parser.parse_args().runs
     with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, encryption=True, store="etcd") as lab:

@@ -39,7 +39,12 @@ OF_MANAGERS = (
 
 def records_of(host: str) -> list[str]:
     single = (keys.host, keys.health, keys.mesh_host, keys.written, keys.held)
-    return [*(key(host) for key in single), keys.status(host, "p"), keys.announced(host, "n", "p"), keys.report(host, "devices")]
+    return [
+        *(key(host) for key in single),
+        keys.status(host, "p"),
+        keys.announced(host, "n", "p"),
+        keys.report(host, "devices"),
+    ]
 
 
 async def writable(store: Store, *wanted: str) -> list[str]:

@@ -6,6 +6,7 @@ all_trials() {
     the_underlay_moves_to_a_bridge
     namespaces_are_connected
     the_api_serves_another_machine
+    a_laptop_joins
     package_installs_offline
     bad_joins
     a_cluster_of_one_comes_and_goes

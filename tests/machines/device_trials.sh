@@ -46,5 +46,5 @@ END
     eventually h1 '! ip netns list | grep plait-devices'
     on_laptop 'wg-quick down ./ana.conf'
     on h2 <<<'systemctl stop database; plait port delete database; ip netns del database
-        plait group delete database --force; plait group delete admins'
+        plait group delete database; plait group delete admins'
 }

@@ -11,6 +11,7 @@ all_trials() {
     beside_ufw
     beside_firewalld
     beside_nftables
+    a_laptop_joins
     beside_tailscale
     beside_a_vpn
     network_services_restart

@@ -6,7 +6,7 @@ from typing import Any
 READING = (
     *(f"{kind} list" for kind in ("network", "subnet", "port", "router", "floating", "published", "group")),
     *(f"{kind} list" for kind in ("rule", "addresses", "service", "host", "project")),
-    *(f"{kind} list" for kind in ("function", "chain", "mirror", "controller", "api token")),
+    *(f"{kind} list" for kind in ("function", "chain", "mirror", "device", "controller", "api token")),
     "network show web",
     "subnet show spare",
     "port show web-1",

@@ -24,7 +24,18 @@ from plait.store.api import Put
 RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.txt"))
 pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda each: each.name)
 
-NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
+NEED_AN_AGENT = (
+    "flows",
+    "trace",
+    "observe",
+    "events",
+    "gossip",
+    "bgp",
+    "cluster status",
+    "host keys",
+    "device show",
+    "device config",
+)
 
 
 @pytest.fixture

@@ -26,7 +26,11 @@ def lab():
     with Lab.up(lab_name(), hosts=2, provider=True, encryption=True, store="etcd") as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
-        for line in ("group create admins", "group create db", "rule add db --group admins --protocol tcp --port 5432"):
+        for line in (
+            "group create admins",
+            "group create db",
+            "rule add db --group admins --protocol tcp --port 5432",
+        ):
             plait(lab, line)
         yield lab
 
@@ -87,8 +91,9 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         assert is_silent(eve.namespace, db.v4, 5432)
         assert is_silent(eve.namespace, of_bob, 5432)
         assert "db" in plait(lab, "why eve db --port 5432", status=1).stdout
-        db.exec("ip", "route", "replace", "default", "via", "10.0.0.1")
-        assert ask(db.namespace, GATEWAY[4], 5432)
+        beside = lab.endpoint("beside", network="web", host="h1")
+        beside.exec("ip", "route", "replace", "default", "via", "10.0.0.1")
+        connects(beside, GATEWAY[4])
         assert is_silent(eve.namespace, GATEWAY[4], 5432)
         assert is_silent(eve.namespace, mesh, 5432)
         with netns.inside(eve.namespace, socket.socket) as client:
@@ -126,12 +131,14 @@ def test_a_device_reaches_a_network_that_is_routed_later(lab):
     end = lab.endpoint("behind", network="back", host="h2")
     end.exec("ip", "route", "replace", "default", "via", "10.2.0.1")
     first = plait(lab, "device add lee --network front").stdout
-    for line in ("create r", "interface add r 10.1.0.0/24", "interface add r 10.2.0.0/24"):
+    for line in ("create r", "interface add r --network front", "interface add r --network back"):
         plait(lab, f"router {line}")
     later = plait(lab, "device config lee").stdout
     assert "10.2.0.0/24" not in first
     with serving(end.namespace, "behind", 5432):
-        connects(Laptop(lab).up(later.replace("PRIVATE_KEY", re.findall(r"PrivateKey = (\S+)", first)[0])), end.v4)
+        connects(
+            Laptop(lab).up(later.replace("PRIVATE_KEY", re.findall(r"PrivateKey = (\S+)", first)[0])), end.v4
+        )
     plait(lab, "device delete lee")
 
 

@@ -75,7 +75,9 @@ def test_a_bad_value_is_refused(ana, refused, option, value):
 
 
 def test_a_member_may_only_restrict_a_device():
-    old = Device(id="0a", name="a", network="n", port="p", public_key=ONE, addresses=(), hosts=("h1",), expires_at=9)
+    old = Device(
+        id="0a", name="a", network="n", port="p", public_key=ONE, addresses=(), hosts=("h1",), expires_at=9
+    )
     wider = [{"expires_at": None}, {"expires_at": 10}, {"public_key": TWO}, {"hosts": ("h2",)}]
     refused = [Edit(None, old), *(Edit(old, replace(old, **each)) for each in wider)]
     assert all(list(API.privileges(each)) for each in refused)
@@ -85,7 +87,9 @@ def test_a_member_may_only_restrict_a_device():
 def test_parsers_raise_only_invalid_and_endpoints_stay_one_word():
     chance = random.Random(1)
     for _ in range(5000):
-        text = "".join(chance.choices([*"[]:.-1dh \n%²", "::1", "2030-01-31", "9" * 30], k=chance.randint(0, 5)))
+        text = "".join(
+            chance.choices([*"[]:.-1dh \n%²", "::1", "2030-01-31", "9" * 30], k=chance.randint(0, 5))
+        )
         with suppress(Invalid):
             expiry(text, 0)
         with suppress(Invalid):
@@ -95,8 +99,16 @@ def test_parsers_raise_only_invalid_and_endpoints_stay_one_word():
 
 def test_a_scanner_reads_the_file_from_the_qr_code(tmp_path):
     config = f"[Interface]\nPrivateKey = {ONE}\n\n[Peer]\nPublicKey = {TWO}\n"
-    lines = [each.line for each in _text({"config": config, "warnings": []}, has_qr=True) if isinstance(each, Remark)]
-    rows = [bytes(255 * (each in lit) for each in line for _ in range(4)) * 4 for line in lines for lit in ("█▀", "█▄")]
+    lines = [
+        each.line
+        for each in _text({"config": config, "warnings": []}, has_qr=True)
+        if isinstance(each, Remark)
+    ]
+    rows = [
+        bytes(255 * (each in lit) for each in line for _ in range(4)) * 4
+        for line in lines
+        for lit in ("█▀", "█▄")
+    ]
     image = tmp_path / "code.pgm"
     image.write_bytes(b"P5 %d %d 255\n" % (4 * len(lines[0]), 4 * len(rows)) + b"".join(rows))
     assert subprocess.check_output(["zbarimg", "-q", "--raw", "--nodbus", image], text=True) == config + "\n"
