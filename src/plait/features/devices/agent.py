@@ -94,7 +94,7 @@ class DeviceServer(Part):
             await wait_until(self._wake, self._poll_at if self._is_active else None)
 
     async def _withdraw(self) -> None:
-        """Remove the namespace and the report. The key stays, because it may be shared with other hosts."""
+        """Remove the namespace and the report. The key stays until the host leaves."""
         if not self._is_active:
             return
         self._served, self._survey_at, self._poll_at = None, 0.0, time.monotonic() + POLL_S
