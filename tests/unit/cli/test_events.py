@@ -75,6 +75,16 @@ def caused_by(plait, work, project=None):
     return [" ".join((event.action, event.kind, event.name, *event.changed)) for event in events]
 
 
+@pytest.fixture
+def device(world):
+    """A device, by a file: `device add` would wait for an agent."""
+    world.ok("host", "create", "h9")
+    file = world.file.with_name("device.yaml")
+    file.write_text(f"devices: {{ana: {{network: web, hosts: [h9], public-key: {'B' * 42}A=}}}}")
+    assert world("apply", "-f", str(file)).code == 0
+
+
+@pytest.mark.usefixtures("device")
 def test_each_kind_of_a_project_s_objects_has_a_summary(world):
     """A new kind fails here until it is described, and is in `WORLD`."""
     described = {kind_at(key).type for key in LiveCluster(1, values(world)).rows}
@@ -83,6 +93,7 @@ def test_each_kind_of_a_project_s_objects_has_a_summary(world):
     assert without == {"BackendHealth", "MemberHealth", "DockerNetwork"}
 
 
+@pytest.mark.usefixtures("device")
 def test_a_listing_has_every_kind_and_nothing_of_another_project(world):
     own = world.ok("events", "--tail", "999", "-o", "json")
     everything = world.ok("events", "--tail", "999", "-A", "-o", "json").out
