@@ -155,19 +155,19 @@ def default_of(group: Group, direction: Direction) -> Action:
     return group.ingress if direction is Direction.INGRESS else group.egress
 
 
-def dns_restricted_by(port: Port, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
-    """Return the first security group that limits a port to the domains of its rules; None if none does."""
+def dns_restricted_by(groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
+    """Return the first of a port's security groups that limits it to the domains of its rules, if any."""
     with_domains = {rule.group for rule in rules if rule.domain is not None}
-    own = (each for each in groups if port.security and each.id in port.groups)
-    restricting = (each for each in own if each.restrict_dns or each.id in with_domains)
+    restricting = (each for each in groups if each.restrict_dns or each.id in with_domains)
     return min(restricting, key=lambda each: each.id, default=None)
 
 
 def name_refused_by(port: Port, name: str, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
     """Return the security group that keeps a port from resolving a name outside of Plait; None if it may."""
     own, covering = [rule for rule in rules if rule.group in port.groups], set(domains.covering(name))
-    is_allowed = any(rule.domain in covering for rule in own)
-    return None if is_allowed else dns_restricted_by(port, groups=groups, rules=own)
+    if not port.security or any(rule.domain in covering for rule in own):
+        return None
+    return dns_restricted_by((each for each in groups if each.id in port.groups), own)
 
 
 def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:

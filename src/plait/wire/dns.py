@@ -12,6 +12,7 @@ offset  bytes  field
 dnspython reads the answers of other servers. Queries are read here, because they are short and frequent.
 """
 
+import re
 from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct
@@ -42,6 +43,7 @@ _RECORD = Struct("!HHIH")
 _OPT_RECORD = Struct("!BHHBBHH")
 _MAX_NAME_BYTES = 255
 _MAX_LABEL_BYTES = 63
+_ESCAPED = re.compile(rb"[^A-Za-z0-9_-]")
 
 
 class Type(IntEnum):
@@ -195,8 +197,12 @@ def labels_of(name: str) -> Labels | None:
 
 
 def text_of(labels: Labels) -> str:
-    """Return a name as people read it; bytes that are not printable are escaped."""
-    return ".".join(label.decode("ascii", "backslashreplace") for label in labels) or "."
+    r"""Return a name as text in which bytes other than letters, digits, `-` and `_` are escaped.
+
+    A dot within a label becomes `\046`, in decimal (RFC 1035, section 5.1).
+    """
+    escaped = (_ESCAPED.sub(lambda byte: b"\\%03d" % ord(byte[0]), label) for label in labels)
+    return b".".join(escaped).decode() or "."
 
 
 def encode_labels(labels: Iterable[bytes]) -> bytes:

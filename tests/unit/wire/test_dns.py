@@ -121,7 +121,8 @@ def test_names_are_labels_or_no_names() -> None:
     assert labels_of("Web.Plait.internal.") == (b"web", b"plait", b"internal")
     assert labels_of("a..b") is None
     assert labels_of("x" * 64) is None
-    assert text_of((b"we\xff", b"b")) == "we\\xff.b"
+    assert text_of((b"we\xff", b"b")) == "we\\255.b"
+    assert text_of((b"*", b"a.b<\n")) == "\\042.a\\046b\\060\\010"
 
 
 @pytest.mark.parametrize(

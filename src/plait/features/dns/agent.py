@@ -21,10 +21,12 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.dns.feed import EntryFeed, NameLookups
+from plait.features.dns.hooks import NameHooks
 from plait.features.dns.launcher import socket_of
 from plait.features.dns.outputs import Outputs
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
-from plait.features.dns.resolver.protocol import Report
+from plait.features.dns.resolver.outside_answers import OpenAddresses
+from plait.features.dns.resolver.protocol import Report, ToAgent
 from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
@@ -49,10 +51,11 @@ class Dns(Part):
     def __init__(self, driver: Driver) -> None:
         engine, config, services = driver.engine, driver.config, driver.parts.find(HostServicesPlace)
         ask = NameLookups(engine, driver.parts.get(Inquiries)).answer
+        self.hooks = NameHooks()
         self._socket = socket_of(config)
         self._resolver: ResolverSupervisor | InProcessResolver | None = None
         if driver.rundir is None:
-            self._resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask)
+            self._resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask, self.hooks)
         elif services is not None and config.dns:
             self._resolver = ResolverSupervisor(
                 engine,
@@ -61,8 +64,13 @@ class Dns(Part):
                 settings=partial(settings_of, config),
                 log_options=("--log-level", config.log_level, "--log-format", config.log_format),
                 ask=ask,
+                hooks=self.hooks,
             )
         self.subparts = () if self._resolver is None else (self._resolver,)
+
+    @property
+    def has_resolver(self) -> bool:
+        return self._resolver is not None
 
     async def run(self) -> None:
         """End the resolver that an agent with other options may have left behind."""
@@ -100,8 +108,14 @@ class InProcessResolver(Part):
     """
 
     def __init__(
-        self, engine: Engine, switch: SwitchLink, settings: Settings, ask: Callable[[Ask], Awaitable[bool]]
+        self,
+        engine: Engine,
+        switch: SwitchLink,
+        settings: Settings,
+        ask: Callable[[Ask], Awaitable[bool]],
+        hooks: NameHooks,
     ) -> None:
+        self._hooks = hooks
         self._ask = ask
         self._switch = switch
         self._resolver = Resolver(SystemRandom().getrandbits)
@@ -109,9 +123,11 @@ class InProcessResolver(Part):
         self._engine = engine
         self._entries: EntryFeed | None = None
         self._is_stale = asyncio.Event()
-        self._asked: asyncio.Queue[Ask] = asyncio.Queue()
+        self._asked: asyncio.Queue[Ask | OpenAddresses] = asyncio.Queue()
         self._resolver.asking.is_connected = True
-        self._outputs = Outputs(self._resolver, self._reply, self._asked.put_nowait)
+        self._resolver.outside.connect()
+        self._outputs = Outputs(self._resolver, self._reply, self._receive)
+        hooks.on_watch = self._follow_watch
         # Bounded by the resolver's limit of queries under way.
         self._late: asyncio.Queue[tuple[_Asker, bytes]] = asyncio.Queue()
 
@@ -156,12 +172,29 @@ class InProcessResolver(Part):
     async def _look_up_all(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             while True:
-                tasks.create_task(self._look_up(await self._asked.get()), name="question of the resolver")
+                asked = await self._asked.get()
+                work = self._look_up(asked) if isinstance(asked, Ask) else self._open(asked)
+                tasks.create_task(work, name="question of the resolver")
 
     async def _look_up(self, ask: Ask) -> None:
         is_whole = await self._ask(ask)
         self._catch_up()
         self._resolver.answered(LookupResult(ask.number, is_whole), monotonic())
+        self._outputs.turn()
+
+    async def _open(self, request: OpenAddresses) -> None:
+        if (result := await self._hooks.open(request)) is not None:
+            self._resolver.outside.opened(result)
+            self._outputs.turn()
+
+    def _receive(self, message: ToAgent) -> None:
+        if isinstance(message, Ask | OpenAddresses):
+            self._asked.put_nowait(message)
+        else:
+            self._hooks.notify(message)
+
+    def _follow_watch(self) -> None:
+        self._resolver.outside.watch(is_on=self._hooks.is_watched)
         self._outputs.turn()
 
     def _catch_up(self) -> None:

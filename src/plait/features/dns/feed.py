@@ -10,6 +10,7 @@ from itertools import islice
 from time import monotonic
 
 from plait.agent.engine import Engine
+from plait.apps.security_groups import logs
 from plait.features.dns.resolver.entries import (
     CLIENT,
     ENDPOINT,
@@ -22,6 +23,7 @@ from plait.features.dns.resolver.entries import (
     NamedEndpoint,
     NamedNetwork,
     NamedService,
+    Restriction,
 )
 from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
@@ -30,7 +32,9 @@ from plait.features.on_demand.inquiries import Inquiries
 from plait.model.dns_names import names_of_service
 from plait.model.entities import OtherNames
 from plait.model.lookups import LookupKind, Question
+from plait.model.policy import Action, Group, Rule
 from plait.model.services import Backend, Service
+from plait.model.verdict import dns_restricted_by
 from plait.model.view.autoconfiguration import named
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -173,7 +177,21 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         return None
     record = lens.port(port)
     other_names = OtherNames.FORWARD if record is None else record.other_names
-    return Client(endpoint.network, lens.networks_beside(port), other_names)
+    groups = [group for id in endpoint.groups if endpoint.policy and (group := lens.group(id)) is not None]
+    if endpoint.policy and len(groups) < len(endpoint.groups):
+        return None  # A security group that has not arrived may restrict DNS.
+    return Client(endpoint.network, lens.networks_beside(port), other_names, _restriction(lens, groups), port)
+
+
+def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:
+    ids = [each.id for each in groups]
+    rules = [
+        rule for id in ids for rule in lens.members("domain rules", id).values() if isinstance(rule, Rule)
+    ]
+    if (restricting := dns_restricted_by(groups, rules)) is None:
+        return None
+    domains = frozenset(rule.domain for rule in rules if rule.domain is not None)
+    return Restriction(",".join(ids), restricting.id, domains, logs(lens, ids, Action.DENY))
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:

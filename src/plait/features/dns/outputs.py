@@ -12,20 +12,20 @@ from collections.abc import Callable
 from time import monotonic
 
 from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S
-from plait.features.dns.resolver.held_queries import Ask
+from plait.features.dns.resolver.protocol import ToAgent
 from plait.features.dns.resolver.resolver import Resolver
 from plait.features.dns.resolver.upstream import Close, Open, Reply
 from plait.wire.dns import MAX_MESSAGE_BYTES, PORT
 
 
 class Outputs:
-    """`reply` gets each late answer, behind the token of its query; `ask` each question for the agent."""
+    """`reply` gets each late answer, behind the token of its query; `to_agent` each message for the agent."""
 
     def __init__(
-        self, resolver: Resolver, reply: Callable[[object, bytes], None], ask: Callable[[Ask], None]
+        self, resolver: Resolver, reply: Callable[[object, bytes], None], to_agent: Callable[[ToAgent], None]
     ) -> None:
         self._resolver = resolver
-        self._ask = ask
+        self._to_agent = to_agent
         self._reply = reply
         self._forwarding = resolver.forwarding
         self._sockets: dict[int, socket.socket] = {}
@@ -41,6 +41,9 @@ class Outputs:
 
     def turn(self) -> None:
         """Carry out the resolver's pending outputs. Call it after each of its turns."""
+        # The agent gets a name before the client gets its addresses, and connects to them.
+        for message in (*self._resolver.asking.take_output(), *self._resolver.outside.take_messages()):
+            self._to_agent(message)
         for output in self._resolver.take_output():
             match output:
                 case Open():
@@ -49,8 +52,6 @@ class Outputs:
                     self._close(attempt)
                 case Reply(token, data):
                     self._reply(token, data)
-        for ask in self._resolver.asking.take_output():
-            self._ask(ask)
         due = self._resolver.next_deadline()
         if due < self._due:
             self._cancel_timer()

@@ -30,7 +30,8 @@ from plait.agent import log as logging
 from plait.features.dns.launcher import pid_file_of
 from plait.features.dns.outputs import Outputs
 from plait.features.dns.resolver.entries import EntryChange
-from plait.features.dns.resolver.held_queries import Ask, LookupResult
+from plait.features.dns.resolver.held_queries import LookupResult
+from plait.features.dns.resolver.outside_answers import OpenResult
 from plait.features.dns.resolver.protocol import (
     FORMAT,
     Changes,
@@ -40,6 +41,8 @@ from plait.features.dns.resolver.protocol import (
     Message,
     Reader,
     Report,
+    ToAgent,
+    Watch,
     encode,
 )
 from plait.features.dns.resolver.resolver import Resolver, Settings
@@ -97,7 +100,7 @@ async def _run(
 ) -> None:
     inode = os.stat(namespaces.NAMED / namespace).st_ino
     core = Resolver(SystemRandom().getrandbits)
-    outputs = Outputs(core, reply, lambda ask: agent_link.send(ask))
+    outputs = Outputs(core, reply, lambda message: agent_link.send(message))
     agent_link: AgentLink = AgentLink(core, Hello(__version__, os.getpid(), inode, FORMAT), outputs.turn)
     udp_server, tcp_server = UdpServer(core, outputs.turn), TcpServer(core, outputs.turn)
     for each in udp:
@@ -185,10 +188,10 @@ class AgentLink:
             server.close()
             self._disconnect()
 
-    def send(self, ask: Ask) -> None:
-        """Send the agent the questions that a query waits for; drop them if it does not read."""
+    def send(self, message: ToAgent) -> None:
+        """Send the agent a message; drop it if the agent does not read."""
         if self._writer is not None and self._writer.transport.get_write_buffer_size() < _READ_BYTES:
-            self._writer.write(encode(ask))
+            self._writer.write(encode(message))
 
     def _report(self, reported: Report) -> Report:
         report = self._now()
@@ -256,12 +259,17 @@ class AgentLink:
                 self._resolver.apply(list(entries))
             case LookupResult():
                 self._resolver.answered(message, monotonic())
+            case OpenResult():
+                self._resolver.outside.opened(message)
+            case Watch(is_on):
+                self._resolver.outside.watch(is_on=is_on)
             case End():
                 self.ended.set()
 
     def _disconnect(self) -> None:
         """Close the present connection: the latest one replaces it."""
         self._resolver.asking.is_connected = False
+        self._resolver.outside.disconnect()
         if self._writer is not None:
             self._writer.transport.abort()
             self._writer = None

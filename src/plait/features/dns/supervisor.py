@@ -21,8 +21,10 @@ from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
 from plait.agent.part import Part
 from plait.features.dns.feed import EntryFeed
+from plait.features.dns.hooks import NameHooks
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
+from plait.features.dns.resolver.outside_answers import NameEvent, OpenAddresses
 from plait.features.dns.resolver.protocol import (
     FORMAT,
     Changes,
@@ -32,6 +34,7 @@ from plait.features.dns.resolver.protocol import (
     Message,
     Reader,
     Report,
+    Watch,
     encode,
     whole,
 )
@@ -66,6 +69,7 @@ class ResolverSupervisor(Part):
         settings: Callable[[], Settings],
         log_options: tuple[str, ...],
         ask: Callable[[Ask], Awaitable[bool]] | None = None,
+        hooks: NameHooks | None = None,
     ) -> None:
         self._engine = engine
         self._namespace = namespace
@@ -74,8 +78,10 @@ class ResolverSupervisor(Part):
         command = [sys.executable, "-m", "plait.cli.main", "resolver", "--namespace", namespace]
         self._launcher = ResolverLauncher(socket, [*command, "--socket", str(socket), *log_options])
         self._ask = ask
-        self._asked: asyncio.Queue[Ask] = asyncio.Queue()
+        self._asked: asyncio.Queue[Ask | OpenAddresses] = asyncio.Queue()
         self._wake = asyncio.Event()
+        self._hooks = hooks or NameHooks()
+        self._hooks.on_watch = self._wake.set
         self._entries = EntryFeed(engine, self._wake.set)
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
@@ -153,9 +159,12 @@ class ResolverSupervisor(Part):
 
     async def _send_changes(self, writer: asyncio.StreamWriter, hello: Hello) -> None:
         settings, next_check = self._settings(), monotonic() + _CHECK_EVERY_S
+        is_watched = False
         while True:
             await self._engine.switch_idle()
             self._wake.clear()
+            if is_watched != (is_watched := self._hooks.is_watched):
+                writer.write(encode(Watch(is_watched)))
             await self._send_stale(writer)
             await wait_until(self._wake, next_check)
             if monotonic() < next_check:
@@ -185,9 +194,15 @@ class ResolverSupervisor(Part):
                 await self._send_stale(writer)
                 writer.write(encode(LookupResult(ask.number, is_whole)))
 
+        async def open_addresses(request: OpenAddresses) -> None:
+            if (result := await self._hooks.open(request)) is not None:
+                writer.write(encode(result))
+
         async with asyncio.TaskGroup() as tasks:
             while True:
-                tasks.create_task(answer(await self._asked.get()), name="question of the resolver")
+                asked = await self._asked.get()
+                work = answer(asked) if isinstance(asked, Ask) else open_addresses(asked)
+                tasks.create_task(work, name="question of the resolver")
 
     async def _receive(self, reader: asyncio.StreamReader, decoder: Reader) -> None:
         while data := await reader.read(_READ_BYTES):
@@ -200,8 +215,10 @@ class ResolverSupervisor(Part):
             self.report = message
             self.on_queries(dict(message.busy))
             self._engine.components.set(COMPONENT, message.problem or "ok")
-        elif isinstance(message, Ask):
+        elif isinstance(message, Ask | OpenAddresses):
             self._asked.put_nowait(message)
+        elif isinstance(message, NameEvent):
+            self._hooks.notify(message)
 
 
 async def end_resolver(socket: Path) -> None:

@@ -5,6 +5,7 @@ commands:   operations.py  `plait observe`; rows.py has the answers of both comm
             live.py        the path of one real packet and of its answer
 each host:  agent.py       questions from the store into the view, and reports back into the store
             watch.py       the state of one observation: its causes, samples, drops and next report
+            names.py       the DNS names of outside addresses, and refused queries
             packets.py     a tapped packet as a sample, and the real packet of a live trace
 
 Taps rewrite the flows of all apps, so they belong to the compiler (`apps/taps.py`, `apps/observing.py`).

@@ -20,6 +20,10 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.access import SwitchLink
 from plait.apps.observing import counter
+from plait.features.dns.agent import Dns
+from plait.features.dns.hooks import NameHooks
+from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName
+from plait.features.observe.names import ResolvedNames
 from plait.features.observe.packets import EndpointIndex, TappedPacket, frame_of
 from plait.features.observe.watch import HostObservation
 from plait.flows.pipeline import Table
@@ -46,7 +50,9 @@ _NO_SWITCH = "its switch is not connected"
 
 def parts(driver: Driver) -> Iterator[Part]:
     """Yield the part that answers observers, and give it the switch's samples."""
-    yield (observations := Observations(driver.engine, driver.store, driver.switch))
+    yield (
+        observations := Observations(driver.engine, driver.store, driver.switch, driver.parts.get(Dns).hooks)
+    )
     driver.parts.punts.on_sample = observations.receive
 
 
@@ -55,7 +61,9 @@ class Observations(Part):
 
     abilities = (OBSERVES,)
 
-    def __init__(self, engine: Engine, store: Store, switch: SwitchLink) -> None:
+    def __init__(self, engine: Engine, store: Store, switch: SwitchLink, dns: NameHooks) -> None:
+        self._dns = dns
+        self._names = ResolvedNames()
         self._engine = engine
         self._store = store
         self._switch = switch
@@ -86,6 +94,13 @@ class Observations(Part):
         if watch is not None and watch.is_ready:
             watch.receive(TappedPacket.of(packet), packet.userdata[1], time.time())
 
+    def _receive_name(self, event: NameEvent) -> None:
+        if isinstance(event, RefusedName):
+            for watch in self._watches.values():
+                watch.receive_refusal(event, time.time())
+        elif self._engine.view.get(Port, event.port) is not None:
+            self._names.add(event)
+
     # -- questions
 
     async def _follow(self) -> None:
@@ -105,7 +120,9 @@ class Observations(Part):
         if not before:
             self._endpoints = EndpointIndex(self._engine.view)
         for each in observations:
-            watch = before.get(each.id) or HostObservation(each, self._engine.view, self._endpoints)
+            watch = before.get(each.id) or HostObservation(
+                each, self._engine.view, self._endpoints, self._names
+            )
             if each != watch.observation:
                 self._due_at.pop(each.id, None)
             watch.observation, self._watches[each.id] = each, watch
@@ -113,11 +130,17 @@ class Observations(Part):
             log.info("observations changed", observations=len(self._watches))
         self._due_at = {id: at for id, at in self._due_at.items() if id in self._watches}
         (self._is_asked.set if self._watches else self._is_asked.clear)()
+        if not self._watches:
+            self._names = ResolvedNames()
+        self._dns.watch(self._receive_name if self._watches else None)
         self._update_view()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if self._watches:
             self._endpoints.changed(dirty)
+            for key in dirty:
+                if key.kind == "port" and self._engine.view.get(Port, key.id) is None:
+                    self._names.forget(key.id)
             # In the same turn, so that a new rule reaches the switch together with its counter.
             if any(key.kind in ("rule", "group", "network", "ports of network") for key in dirty):
                 self._update_view()

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from plait.apps.observing import MAX_COUNTED, Lane, counter
 from plait.apps.taps import DROPS, cause_of, number_of
+from plait.features.dns.resolver.outside_answers import RefusedName
+from plait.features.observe.names import ResolvedNames, refusal_sample
 from plait.features.observe.packets import EndpointIndex, TappedPacket, hop_of
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
@@ -43,7 +45,13 @@ _REQUESTS = {"icmp": ECHO_REQUEST, "icmpv6": ECHO_REQUEST_V6}
 class HostObservation:
     """`is_ready`: the switch has the observation's flows, and counting has begun."""
 
-    def __init__(self, observation: Observation, view: View, endpoints: EndpointIndex) -> None:
+    def __init__(
+        self,
+        observation: Observation,
+        view: View,
+        endpoints: EndpointIndex,
+        names: ResolvedNames | None = None,
+    ) -> None:
         self.observation = observation
         self.counters = DropCounters()
         self.is_ready = False
@@ -51,6 +59,7 @@ class HostObservation:
         self.reported: Report | None = None
         self._view = view
         self._endpoints = endpoints
+        self._names = names or ResolvedNames()
         self._run = secrets.token_hex(4)
         self._sequence = 0
         self._causes: dict[int, Cause] = {}
@@ -101,6 +110,15 @@ class HostObservation:
         elif self._is_new_connection(sample, packet, now):
             self._keep(replace(sample, tcp_flags=0), now)
 
+    def receive_refusal(self, refused: RefusedName, now: float) -> None:
+        """Count and keep a refused DNS query, if the observation selects it."""
+        of, port = self.observation, self._view.get(Port, refused.port)
+        if of.probe is not None or port is None or port.project != of.project:
+            return
+        if (sample := refusal_sample(self._view, port, refused, of.filter)) is not None:
+            self.counters.drops[sample.cause] += 1
+            self._keep(sample, now)
+
     def _is_new_connection(self, sample: Sample, packet: TappedPacket, now: float) -> bool:
         cause = sample.cause
         is_tracked = cause.reason is not Reason.NO_GROUP and "ct_state" in packet.fields
@@ -113,6 +131,7 @@ class HostObservation:
 
     def _keep(self, sample: Sample, now: float) -> None:
         """Join equal samples. In a full report, a rare cause takes the place of the most frequent one."""
+        sample = self._names.named(sample)
         if sample not in self._samples and len(self._samples) >= self.observation.samples:
             causes = Counter(each.cause for each in self._samples)
             if not causes or sample.cause in causes:
@@ -131,7 +150,11 @@ class HostObservation:
             stage=stage,
             problem=problem,
             has_gap=self.counters.has_gap,
-            samples=tuple(replace(each, time=round(at, 3), packets=n) for each, (at, n) in samples.items()),
+            # A name may arrive just after the first packet to its address.
+            samples=tuple(
+                replace(self._names.named(each), time=round(at, 3), packets=n)
+                for each, (at, n) in samples.items()
+            ),
             drops=tuple(self.counters.drops.items()),
         )
         return None if self.reported is not None and report == replace(self.reported, samples=()) else report

@@ -77,7 +77,7 @@ def backends(fed: Feed) -> tuple[str, ...]:
 
 def test_the_resolver_gets_all_entries(fed: Feed) -> None:
     assert fed.entries == {
-        EntryKey("client", "7"): Client("n"),
+        EntryKey("client", "7"): Client("n", port="p"),
         EntryKey("network", "n"): NamedNetwork("blue", "default", (("10.0.0.0/24", None),)),
         EntryKey("endpoint", "p"): NamedEndpoint("n", ("web", "www"), ("10.0.0.2",)),
         EntryKey("endpoint", "r"): NamedEndpoint("n", ("db",), ("10.0.0.3",)),
@@ -140,11 +140,11 @@ def test_a_container_finds_the_names_of_all_its_networks(fed: Feed) -> None:
 
     plug("one", "n", 8)
     plug("two", "m", 9)
-    assert fed.entries[EntryKey("client", "7")] == Client("n")
-    assert fed.entries[EntryKey("client", "8")] == Client("n", ("m",))
-    assert fed.entries[EntryKey("client", "9")] == Client("m", ("n",))
+    assert fed.entries[EntryKey("client", "7")] == Client("n", port="p")
+    assert fed.entries[EntryKey("client", "8")] == Client("n", ("m",), port="one")
+    assert fed.entries[EntryKey("client", "9")] == Client("m", ("n",), port="two")
     fed.change(Port, "two", None)
-    assert fed.entries[EntryKey("client", "8")] == Client("n")
+    assert fed.entries[EntryKey("client", "8")] == Client("n", port="one")
 
 
 def test_physical_networks_have_names(fed: Feed) -> None:

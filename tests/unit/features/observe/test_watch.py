@@ -1,11 +1,14 @@
 """An agent's reports stay small under any traffic."""
 
+import pytest
+
 from plait.apps.observing import Lane
 from plait.apps.taps import Tap, number_of
+from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.packets import EndpointIndex, TappedPacket
 from plait.features.observe.watch import HostObservation
-from plait.model.entities import Network
-from plait.model.observation import Cause, Observation, Reason, Stage
+from plait.model.entities import FixedAddress, Network, Port
+from plait.model.observation import Cause, Filter, Observation, Reason, Selector, Stage, Verdict
 from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.conversation import Conversation
@@ -41,3 +44,31 @@ def test_a_report_is_bounded_and_has_the_rare_cause_and_is_written_once() -> Non
     found = [(each.cause.reason, each.packets) for each in report.samples]
     assert found == [*[(Reason.NO_ROUTE, 1)] * 9, (Reason.TOO_BIG, 1)]
     assert watch.take_report(Stage.WATCH, "") is None
+
+
+@pytest.mark.parametrize(
+    ("project", "filter", "is_shown"),
+    [
+        ("default", Filter(), True),
+        ("default", Filter(source=Selector(groups=("g",)), ports=(53, 53), protocol="udp"), True),
+        ("default", Filter(endpoint=Selector(prefixes=("10.0.0.0/24",))), True),
+        ("other", Filter(), False),
+        ("default", Filter(verdict=Verdict.ALLOW), False),
+        ("default", Filter(ports=(443, 443)), False),
+        ("default", Filter(source=Selector(ports=("other",))), False),
+        ("default", Filter(destination=Selector(groups=("g",))), False),
+    ],
+)
+def test_a_refused_query_is_a_drop_for_the_observers_that_select_it(
+    project: str, filter: Filter, is_shown: bool
+) -> None:
+    view, addresses = View("h1"), (FixedAddress("s", "10.0.0.2"),)
+    port = Port(id="p", name="p", network="n", mac="02:00:00:00:00:01", addresses=addresses, groups=("g",))
+    view.apply([Change(Port, "p", port)])
+    observation = Observation(id="o", number=0, project=project, filter=filter)
+    watch = HostObservation(observation, view, EndpointIndex(view))
+    watch.receive_refusal(RefusedName("p", "evil.example", "g", by_tcp=False), 100)
+    report = watch.take_report(Stage.WATCH, "")
+    assert report is not None
+    found = [(each.verdict, each.destination.domain) for each in report.samples]
+    assert (found, len(report.drops)) == ([(Verdict.DROP, "evil.example")] * is_shown, is_shown)

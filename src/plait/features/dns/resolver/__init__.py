@@ -3,4 +3,5 @@
 a host's view --feed.py--> entries --protocol.py--> name_index.py
 query --> resolver.py --> answering.py --ours--> answer
                                        --not ours--> forwarding.py --> upstream.py
+                                                     forwarding.py --> outside_answers.py --> answer
 """

@@ -8,7 +8,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.model.domains import covering
 from plait.model.entities import OtherNames
+from plait.wire.dns import Labels, text_of
 
 
 class EntryKey(NamedTuple):
@@ -18,13 +20,30 @@ class EntryKey(NamedTuple):
     id: str
 
 
+class Restriction(msgspec.Struct, frozen=True, gc=False):
+    """The `domains` that a port in the security groups `policy` may resolve, because `group` restricts it.
+
+    `is_logged`: the agent logs the port's refused names.
+    """
+
+    policy: str
+    group: str
+    domains: frozenset[str] = frozenset()
+    is_logged: bool = False
+
+    def allows(self, name: Labels) -> bool:
+        return not self.domains.isdisjoint(covering(text_of(name)))
+
+
 class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     """The network of the port with an OpenFlow port number. A client there sees the names of its network, and
-    of the networks `beside` it, where the same container is."""
+    of the networks `beside` it, where the same container is. `port` is the port's id."""
 
     network: str
     beside: tuple[str, ...] = ()
     other_names: OtherNames = OtherNames.FORWARD
+    restriction: Restriction | None = None
+    port: str = ""
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

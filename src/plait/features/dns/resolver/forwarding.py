@@ -18,6 +18,7 @@ multiplies nothing. Servers that lead back are left out (server_checks.py).
 
 import heapq
 from collections import Counter
+from collections.abc import Callable
 from itertools import count
 
 import msgspec
@@ -50,6 +51,9 @@ MAX_FLIGHTS = 1024
 MAX_WAITING_OF_CLIENT = 64
 MAX_CACHE_ENTRIES = 20_000
 MAX_CACHE_BYTES = 32 << 20
+
+Admit = Callable[[int, Query, object, bytes, float], bytes | None]
+"""Gets a client, its query, its token, its answer and the time. Returns the answer, or None to hold it."""
 
 
 class _Waiter(msgspec.Struct, frozen=True):
@@ -91,7 +95,15 @@ class _Flight:
 class Forwarding:
     """Forwards queries to upstream servers, and caches answers. `near_ttl_s`: see `ForeignName.is_near`."""
 
-    def __init__(self, servers: tuple[Server, ...], bits: Bits, *, near_ttl_s: int = 5) -> None:
+    def __init__(
+        self,
+        servers: tuple[Server, ...],
+        bits: Bits,
+        *,
+        near_ttl_s: int = 5,
+        admit: Admit = lambda client, query, token, answer, now: answer,
+    ) -> None:
+        self._admit = admit
         self.servers = servers
         self.options = ServerOptions()
         self.cache: Cache[QueryKey] = Cache(max_entries=MAX_CACHE_ENTRIES, max_bytes=MAX_CACHE_BYTES)
@@ -138,7 +150,8 @@ class Forwarding:
         most_ttl_s = self._near_ttl_s if is_near else None
         if (found := self.cache.get(key, now)) is not None:
             answer, age_s = found
-            return reply(answer, query, age_s=age_s, most_ttl_s=most_ttl_s, by_tcp=by_tcp)
+            data = reply(answer, query, age_s=age_s, most_ttl_s=most_ttl_s, by_tcp=by_tcp)
+            return self._admit(client, query, token, data, now)
         number = self._by_question.get(key)
         is_full = number is None and len(self._flights) >= MAX_FLIGHTS
         usable = [server for server in self.servers if server not in self.looping]
@@ -248,7 +261,8 @@ class Forwarding:
             if left:
                 self._waiting[waiter.client] = left
             data = reply(answer, waiter.query, age_s=0, most_ttl_s=waiter.most_ttl_s, by_tcp=waiter.by_tcp)
-            self._outbox.reply(waiter.token, data)
+            if (admitted := self._admit(waiter.client, waiter.query, waiter.token, data, now)) is not None:
+                self._outbox.reply(waiter.token, admitted)
 
     def _close(self, id: int) -> None:
         tried = self._tries.pop(id)

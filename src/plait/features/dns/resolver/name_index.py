@@ -185,6 +185,8 @@ class NameIndex:
         self.networks: dict[str, NamedNetwork] = {}
         self._entries: dict[EntryKey, Entry] = {}
         self._tables: dict[str, NameTable] = {}
+        self._shared: dict[int, Client] = {}
+        """By port number, the part of a client that decides on its scope, which many clients share."""
         self._scopes: dict[Client, Scope] = {}
         self._seen: dict[str, _VisibleNetwork] = {}
         self._seen_by: dict[str, set[Client]] = {}
@@ -211,8 +213,8 @@ class NameIndex:
 
     def client(self, ofport: int) -> Scope | None:
         """Return the names that the endpoint at a port sees; None if the port has no known endpoint."""
-        client = self._entries.get(EntryKey(CLIENT, str(ofport)))
-        if not isinstance(client, Client) or client.network not in self.networks:
+        client = self._shared.get(ofport)
+        if client is None or client.network not in self.networks:
             return None
         scope = self._scopes.get(client)
         if scope is None:
@@ -221,13 +223,18 @@ class NameIndex:
                 self._seen_by.setdefault(network, set()).add(client)
         return scope
 
+    def client_entry(self, ofport: int) -> Client | None:
+        """Return the entry of the endpoint at a port."""
+        client = self._entries.get(EntryKey(CLIENT, str(ofport)))
+        return client if isinstance(client, Client) else None
+
     def other_networks(self, client: Client) -> tuple[str, ...]:
         """The ids of the other networks that a client finds names of: its own first."""
         return tuple(dict.fromkeys((*client.beside, *self.networks[client.network].joined)))
 
     def clients(self) -> set[int]:
         """Return the port numbers with a known client."""
-        return {int(key.id) for key in self._entries if key.kind == CLIENT}
+        return set(self._shared)
 
     def seen(self, network: str) -> "_VisibleNetwork":
         """A network as it is seen; it has to be known."""
@@ -237,6 +244,10 @@ class NameIndex:
         return self._seen[network]
 
     def _changed(self, key: EntryKey, before: Entry | None, after: Entry | None) -> None:
+        if isinstance(after, Client):
+            self._shared[int(key.id)] = Client(after.network, after.beside, after.other_names)
+        elif isinstance(before, Client):
+            del self._shared[int(key.id)]
         if key.kind == NETWORK:
             self.networks.pop(key.id, None)
             if isinstance(after, NamedNetwork):

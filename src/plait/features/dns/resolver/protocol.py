@@ -11,6 +11,9 @@
             <-- Report          its state, whenever that changes
             <-- Ask             for endpoints that a query needs (`held_queries.py`)
     LookupResult -->            after their entries
+            <-- OpenAddresses   of an answer that a rule with a domain allows (`outside_answers.py`)
+    OpenResult -->              after the switch has confirmed their flows
+    Watch   -->                 whether the agent wants all `ResolvedName` and `RefusedName`
     End     -->                 the host shuts down, or another resolver takes over
 
 Rule 1: entries take effect only when they are complete: until then a resolver goes on with the previous ones.
@@ -23,6 +26,7 @@ import msgspec
 
 from plait.features.dns.resolver.entries import EntryChange
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
+from plait.features.dns.resolver.outside_answers import NameEvent, OpenAddresses, OpenResult
 from plait.features.dns.resolver.resolver import Settings
 from plait.wire.errors import MalformedMessage
 
@@ -32,7 +36,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 4
+FORMAT = 5
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 
@@ -76,7 +80,14 @@ class End(msgspec.Struct, frozen=True, tag="end"):
     """The resolver is no longer needed."""
 
 
-Message = Hello | Configure | Changes | Report | Ask | LookupResult | End
+class Watch(msgspec.Struct, frozen=True, tag="watch"):
+    """Whether an observation runs. It ends with the connection."""
+
+    is_on: bool
+
+
+ToAgent = Ask | OpenAddresses | NameEvent
+Message = Hello | Configure | Changes | Report | LookupResult | OpenResult | Watch | End | ToAgent
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Message)

@@ -6,10 +6,11 @@ from enum import Enum
 import msgspec
 
 from plait.features.dns.resolver.answering import Answering, Forward
-from plait.features.dns.resolver.entries import EntryChange
+from plait.features.dns.resolver.entries import CLIENT, EntryChange
 from plait.features.dns.resolver.forwarding import Forwarding
 from plait.features.dns.resolver.held_queries import EarlyQueries, HeldQuery, LookupResult, PendingLookups
 from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
+from plait.features.dns.resolver.outside_answers import OutsideAnswers
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
 from plait.wire.dns import Code, decode_query, query_of, refusal
@@ -57,7 +58,10 @@ class Resolver:
         self.settings = settings or Settings()
         self.counts = QueryCounts()
         self.limits = ClientLimits()
-        self.forwarding = Forwarding(self.settings.servers, bits, near_ttl_s=self.settings.ttl_s)
+        self.outside = OutsideAnswers(lambda client: self.index.client_entry(client))
+        self.forwarding = Forwarding(
+            self.settings.servers, bits, near_ttl_s=self.settings.ttl_s, admit=self.outside.admit
+        )
         self.asking = PendingLookups()
         self._early = EarlyQueries(self._is_held)
         self._replies: list[Output] = []
@@ -78,15 +82,17 @@ class Resolver:
         self.forwarding.use(settings.servers, settings.options, now)
 
     def replace(self, entries: list[EntryChange]) -> None:
-        """Replace all entries."""
+        """Replace all entries by those of an agent that has just connected."""
         self._serial += 1
         self.index.replace(entries)
         self.limits.keep(self.index.clients())
+        self.outside.connect()
 
     def apply(self, changes: list[EntryChange]) -> None:
         """Apply changed entries."""
         self._serial += 1
         self.index.apply(changes)
+        self.outside.clients_changed(int(each.id) for each in changes if each.kind == CLIENT)
 
     def answered(self, answer: LookupResult, now: float) -> None:
         """Answer the query that has waited for the agent."""
@@ -98,13 +104,14 @@ class Resolver:
     def tick(self, now: float) -> None:
         """Give up on upstream servers, and on the agent, where they are late."""
         self.forwarding.tick(now)
+        self.outside.tick(now)
         for query in self.asking.overdue(now):
             self._go_on(query, now, is_whole=False)
         for query in self._early.release(now):
             self._go_on(query, now, is_whole=True, may_wait=False)
 
     def next_deadline(self) -> float:
-        return min(self.forwarding.next_deadline(), self.asking.next_deadline(), self._early.next_deadline())
+        return min(each.next_deadline() for each in (self.forwarding, self.asking, self._early, self.outside))
 
     # -- what it is asked
 
@@ -171,30 +178,49 @@ class Resolver:
     def _answer(
         self, scope: Scope, query: HeldQuery, now: float, *, may_wait: bool = True
     ) -> bytes | Later | None:
-        client, data, token, by_tcp, own_answer = query
-        answer = self._answering.answer(scope, data, by_tcp=by_tcp)
-        if isinstance(answer, Forward) and own_answer is not None:
-            return own_answer
-        if isinstance(answer, Forward) and scope.other_names is OtherNames.REFUSE:
-            answer = refusal(answer.query, Code.REFUSED)
+        answer = self._answering.answer(scope, query.data, by_tcp=query.by_tcp)
         if isinstance(answer, Forward):
-            if may_wait and scope.other_names is OtherNames.HOLD and self._early.hold(query, now):
-                return LATER
-            self.counts.forwarded += 1
-            cached = self.forwarding.ask(
-                answer.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=answer.is_near
-            )
-            return LATER if cached is None else cached
+            return self._answer_other_name(scope, query, answer, now, may_wait=may_wait)
         if answer is None:
             self.counts.dropped += 1
         else:
             self.counts.answered += 1
         return answer
 
+    def _answer_other_name(
+        self, scope: Scope, query: HeldQuery, other: Forward, now: float, *, may_wait: bool
+    ) -> bytes | Later:
+        """An allowed name of a restricted client always goes upstream, because only those answers open."""
+        client = self.index.client_entry(query.client)
+        assert client is not None
+        restriction = client.restriction
+        if restriction is not None and not scope.is_internal and restriction.allows(other.query.labels):
+            return self._forward(query, other, now)
+        if query.own_answer is not None:
+            self.outside.note_own_answer(query.client, other.query, query.own_answer, now)
+            return query.own_answer
+        if restriction is not None:
+            self.counts.answered += 1
+            return self.outside.refuse(client.port, restriction, other.query, by_tcp=query.by_tcp)
+        if scope.other_names is OtherNames.REFUSE:
+            self.counts.answered += 1
+            return refusal(other.query, Code.REFUSED)
+        if may_wait and scope.other_names is OtherNames.HOLD and self._early.hold(query, now):
+            return LATER
+        return self._forward(query, other, now)
+
+    def _forward(self, query: HeldQuery, other: Forward, now: float) -> bytes | Later:
+        client, _, token, by_tcp, _ = query
+        self.counts.forwarded += 1
+        cached = self.forwarding.ask(
+            other.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=other.is_near
+        )
+        return LATER if cached is None else cached
+
     def take_output(self) -> list[Output]:
         """Return the pending outputs, each once."""
         replies, self._replies = self._replies, []
-        return replies + self.forwarding.take_output()
+        return [*replies, *self.forwarding.take_output(), *self.outside.take_replies()]
 
 
 class _Bucket(msgspec.Struct):

@@ -53,7 +53,7 @@ FAILURE_TTL_S = 1
 
 _HEADER = Struct("!HHHHHH")
 _OPT_RECORD = Struct("!BHHIH")
-_UNREADABLE = (dns.exception.DNSException, ValueError, LookupError, TypeError, AssertionError)
+UNREADABLE = (dns.exception.DNSException, ValueError, LookupError, TypeError, AssertionError)
 """Exceptions of dnspython for bytes that are no message, as far as its source and fuzzing show."""
 
 
@@ -85,6 +85,15 @@ def with_ttl_limit(cached: CachedAnswer, most_ttl_s: int) -> CachedAnswer:
     records = bytearray(cached.records)
     _age(records, cached.ttl_offsets, 0, most_ttl_s)
     return replace(cached, records=bytes(records), ttl_s=min(cached.ttl_s, most_ttl_s))
+
+
+def with_answer_ttls(message: bytes, most_ttl_s: int) -> bytes:
+    """Return a message of `reply` with TTLs of `most_ttl_s` at most in its answer section."""
+    _, _, _, answers, _, _ = _HEADER.unpack_from(message)
+    at = _name_ends(message, HEADER_BYTES) + 4
+    records = bytearray(message[at:])
+    _age(records, _ttl_offsets(message, at, answers), 0, most_ttl_s)
+    return message[:at] + records
 
 
 def reply(cached: CachedAnswer, query: Query, *, age_s: int, most_ttl_s: int | None, by_tcp: bool) -> bytes:
@@ -244,7 +253,7 @@ def parse_answer(answer: bytes) -> CachedAnswer | None:
         ttl_s = _ttl_s(message)
         message.use_edns(False)
         written = message.to_wire(max_size=65535)
-    except _UNREADABLE:
+    except UNREADABLE:
         return None
     _, _, _, answers, authority, additional = _HEADER.unpack_from(written)
     at = _name_ends(written, HEADER_BYTES) + 4
