@@ -10,12 +10,14 @@ from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 
 from plait.apps.taps import DROPS
+from plait.features.domains.view import DomainAddress
 from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import OtherNames, Port
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
+from plait.model.policy import Direction, Rule
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
@@ -63,6 +65,8 @@ def _learned(view: View) -> list[Change]:
         WithheldAddress(outside, "203.0.113.191", "02:00:00:00:00:99"),
         RemotePrefix(router, "10.77.0.0/16", (RemoteRouter("192.0.2.77", "02:50:00:00:00:77"),)),
         Question(web.network, LookupKind.ADDRESS, "10.1.0.200"),
+        Rule(id="by-name", name="api", group=web.groups[0], direction=Direction.EGRESS, domain="a.example"),
+        DomainAddress(web.groups[0], "a.example", "198.51.100.7", 1),
     )
     return [
         *(Change(type(each), each.id, each) for each in with_ids),

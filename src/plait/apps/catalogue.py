@@ -29,6 +29,7 @@ from plait.features import FeatureKey, load
 from plait.model.view.records import KeyKind
 
 _CHAIN, _MIRROR = FeatureKey("chain"), FeatureKey("mirror")
+_RESOLVED = FeatureKey("resolved address")
 
 WAYS_TO_ENDPOINTS = (
     App(4, "resolve", "station", resolve.endpoint),
@@ -72,6 +73,8 @@ APPS: tuple[App, ...] = (
     App(23, "members", "station", security_groups.member),
     App(24, "address groups", "prefix", security_groups.address_group_prefix),
     App(25, "rule slots", "slot", security_groups.rule_slot),
+    App(190, "domains", _RESOLVED, load("domains.flows:address")),
+    App(191, "cache of domains", "policy", load("domains.flows:narrow_cache")),
     App(40, "qos", "station", qos.endpoint, is_local=True),
     App(41, "floating qos", "floating", qos.floating),
     App(27, "external", "network", external.network),
@@ -138,7 +141,7 @@ OBSERVING: tuple[App, ...] = (
 _IN_ORDER: tuple[KeyKind, ...] = (
     *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
-    *("remote prefix", _MIRROR, "question", "direct connection", "withheld"),
+    *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

@@ -217,7 +217,12 @@ def member(lens: Lens, id: str) -> Iterator[Flow]:
 
 def address_group_prefix(lens: Lens, id: str) -> Iterator[Flow]:
     """The address groups that a prefix is in."""
-    yield from _clauses(_sets(lens, lens.address_groups_with(id)), id, {})
+    return prefix_clauses(lens, lens.address_groups_with(id), id)
+
+
+def prefix_clauses(lens: Lens, sets: Iterable[str], prefix: str) -> Iterator[Flow]:
+    """Yield the flows that put a prefix or an address into these sets, in all networks."""
+    return _clauses(_sets(lens, sets), prefix, {})
 
 
 def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:

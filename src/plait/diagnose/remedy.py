@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
+from plait.model.domains import is_public
 from plait.model.entities import Health, Port
 from plait.model.external import silent_gateway
 from plait.model.policy import CLOSED, MAX_PRIORITY, Direction
@@ -30,12 +31,13 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
         return f"'plait connect {name} {other}' lets them reach each other"
     if rule is not None and rule.priority == MAX_PRIORITY:
         return f"'plait rule remove {name} {rule.name}' removes that rule"
+    is_by_name = attempt.domain and denial.direction is Direction.EGRESS and is_public(attempt.target)
     options = [
         *(["--egress"] if denial.direction is Direction.EGRESS else []),
         *([] if rule is None else [f"--priority {rule.priority + 1}"]),
         f"--protocol {attempt.protocol}",
         *([f"--port {attempt.number}"] if attempt.protocol.has_ports else []),
-        f"--cidr {attempt.other(denial.direction)}",
+        f"--domain {attempt.domain}" if is_by_name else f"--cidr {attempt.other(denial.direction)}",
     ]
     return f"'plait rule add {name} {' '.join(options)}' allows it"
 

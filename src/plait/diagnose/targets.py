@@ -23,6 +23,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.services.service_spec import TASKS
+from plait.model import domains as outside_names
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
@@ -40,7 +41,7 @@ class Target(msgspec.Struct, frozen=True):
     """A port, a service, or an address (canonical) whose owner was not looked up yet.
 
     `note`: how the name was resolved, if it was not just a thing's own. `is_one_of_two`: a port and a service
-    of the project, in two networks, have this name.
+    of the project, in two networks, have this name. `domain`: the outside name that `address` stands for.
     """
 
     port: Port | None = None
@@ -48,6 +49,7 @@ class Target(msgspec.Struct, frozen=True):
     address: str = ""
     note: str = ""
     is_one_of_two: bool = False
+    domain: str | None = None
 
 
 async def resolve(reading: ViewReader, store: Store, project: str, sender: Port, target: str) -> Target:
@@ -64,6 +66,14 @@ async def resolve(reading: ViewReader, store: Store, project: str, sender: Port,
             SoughtName(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
     return found
+
+
+def outside_name(target: str) -> str | None:
+    """Return the canonical form of a name that a resolver would forward; None for any other text."""
+    with suppress(Invalid):
+        name = outside_names.domain(target)
+        return None if "*" in name or f".{name}".endswith(f".{ZONE}") else name
+    return None
 
 
 async def of_project(store: Store, project: str, target: str) -> Target | None:

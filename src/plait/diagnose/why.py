@@ -16,17 +16,17 @@ from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
 from plait.diagnose.service import Served, ServiceCheck
-from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
+from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version, outside_name
 from plait.diagnose.to_outside import Leaving
-from plait.intent.errors import IntentError
+from plait.intent.errors import IntentError, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
-from plait.model import checks, spelling
+from plait.model import checks, domains, spelling
 from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.entities import DEFAULT_PROJECT, Port
-from plait.model.policy import Protocol
+from plait.model.policy import Group, Protocol
 from plait.model.services import Service
-from plait.model.verdict import Attempt
+from plait.model.verdict import Attempt, name_refused_by
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
 
@@ -50,6 +50,7 @@ class WhyVerdict(msgspec.Struct):
     `there` and `back` are for a port or an address, `served` is for a service: one passage for each backend.
     `reason`: why it fails; `back` is the answering end's passage, if that end is known.
     `down`: the names of ports that were judged as if they were up; `is_only_down`: it passes once they are.
+    `refused_by`: the security group that keeps the sender from resolving the target's name.
     """
 
     stored: Stored
@@ -64,6 +65,7 @@ class WhyVerdict(msgspec.Struct):
     notes: tuple[str, ...] = ()
     down: tuple[str, ...] = ()
     is_only_down: bool = False
+    refused_by: Group | None = None
 
     @property
     def passes(self) -> bool:
@@ -90,6 +92,12 @@ class WhyVerdict(msgspec.Struct):
     @property
     def way_out(self) -> str:
         """The command that allows it, where a rule or default denies it; else ""."""
+        if self.refused_by is not None and self.there is not None and self.attempt is not None:
+            outward = self.there.outward
+            denial_of_name = (
+                replace(outward, rule=None, group=self.refused_by) if outward.is_allowed else outward
+            )
+            return remedy.allow(self.stored, denial_of_name, self.attempt)
         ends = [(each, self.attempt) for each in (() if self.there is None else self.there.judgements)]
         if self.entering is not None and self.entering.arrival is not None:
             ends.append((self.entering.arrival.judgement, self.entering.attempt))
@@ -117,7 +125,12 @@ async def why(
     sender = (await names.resolve(store, Port, project, source))[0]
     records = QuestionRecords(store, knowledge)
     await records.at([sender])
-    resolved = await records.resolved(project, sender, target)
+    try:
+        resolved = await records.resolved(project, sender, target)
+    except NotFound:
+        if (name := outside_name(target)) is None:
+            raise
+        resolved = _outside_target(sender, name, question)
 
     async def ask() -> WhyVerdict:
         if resolved.service is not None:
@@ -130,11 +143,35 @@ async def why(
         await records.outside()
         unready = await records.unready()
         answer = _answer(records.stored, unready, sender, resolved, attempt)
-        return await _entering_again(records, answer)
+        return _with_refused_name(await _entering_again(records, answer))
 
     found = resolved.port or resolved.service
     is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
     return await _completed(records, ask, is_by_name=is_by_name)
+
+
+def _outside_target(sender: Port, name: str, question: Question) -> Target:
+    """Return the target for an outside name. Nothing is resolved, because hosts may get other answers."""
+    if question.to_address is not None:
+        return Target(address=str(spelling.address(question.to_address)), domain=name)
+    source = question.from_address or next(iter(sender.ips), "")
+    address = domains.SOME_PUBLIC_ADDRESS[6 if ":" in source else 4]
+    note = f"{name} is an outside name, for which {address} stands in; --to-address names a real address"
+    return Target(address=address, note=note, domain=name)
+
+
+def _with_refused_name(answer: WhyVerdict) -> WhyVerdict:
+    """Put a refusal of the DNS query before all other reasons."""
+    sender, attempt, stored = answer.source, answer.attempt, answer.stored
+    if sender is None or attempt is None or attempt.domain is None:
+        return answer
+    group = name_refused_by(
+        sender, attempt.domain, groups=stored.groups.values(), rules=stored.rules.values()
+    )
+    if group is None:
+        return answer
+    reason = f"security group {group.name!r} restricts DNS, and no rule allows the name {attempt.domain}"
+    return replace(answer, reason=reason, refused_by=group)
 
 
 async def why_from_outside(
@@ -340,7 +377,9 @@ def _attempt(stored: Stored, sender: Port, resolved: Target, question: Question)
     elif resolved.service is not None:
         theirs = _of_service(resolved.service, question.to_address)
     pairs = [(one, other) for one in own for other in theirs if (":" in one) == (":" in other)]
-    return first_packet(*pairs[0], question.protocol, question.number) if pairs else None
+    if not pairs:
+        return None
+    return replace(first_packet(*pairs[0], question.protocol, question.number), domain=resolved.domain)
 
 
 def _of_service(service: Service, wanted: str | None) -> list[str]:

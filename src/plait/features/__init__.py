@@ -164,6 +164,7 @@ FEATURES = (
     Feature("direct", (PARTS,)),
     Feature("on_demand", (PARTS,)),
     Feature("dns", (PARTS,)),
+    Feature("domains", (VIEW, PARTS, OPTIONS)),
     Feature("fastpath", (PARTS,)),
     Feature("port_limits", (PARTS,)),
     Feature(

@@ -278,7 +278,7 @@ class Netavark(Part):
         labelled = await self._labels.read(container.container_id, namespace)
         groups = (*asked.groups, *labelled.groups)
         served = asked if asked.service is not None or asked.published else labelled
-        settings = msgspec.structs.replace(served, groups=groups)
+        settings = msgspec.structs.replace(served, groups=groups, domains=asked.domains | labelled.domains)
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns
         gateways = {":" in each: each for each in attached.config.gateways}

@@ -10,7 +10,7 @@ A port without a security group is not filtered at all.
 from enum import StrEnum
 from typing import ClassVar, cast
 
-from plait.model import checks, domains
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, Titled
 
@@ -319,7 +319,9 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     def _check_domain(self) -> None:
         if self.domain is None:
             return
-        domains.check_canonical(self.domain)
+        from plait.model.domains import check_canonical  # Listings start faster without it.
+
+        check_canonical(self.domain)
         if self.cidr is not None or self.remote_set is not None:
             raise Invalid(f"a rule has only one remote side: give domain {self.domain} a rule of its own")
         if self.direction is not Direction.EGRESS:

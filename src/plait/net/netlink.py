@@ -81,6 +81,14 @@ def device_with_address(address: str) -> str | None:
     return None
 
 
+def all_addresses() -> frozenset[str]:
+    """Return the addresses of all devices. Raises OSError if the kernel refuses."""
+    answers = ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0))
+    found = (dict(attributes(body[_ADDRESS.size :])) for kind, body in answers if kind == _RTM_NEWADDR)
+    packed = (each.get(_IFA_LOCAL, each.get(_IFA_ADDRESS, b"")) for each in found)
+    return frozenset(str(ipaddress.ip_address(each)) for each in packed if len(each) in (4, 16))
+
+
 def device_mtu_bytes(device: str) -> int:
     """The device's MTU. Raises OSError (ENODEV) if there is no such device."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:

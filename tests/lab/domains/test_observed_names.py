@@ -31,6 +31,7 @@ def test_observe_names_the_addresses_of_any_port_and_refused_queries(world: Worl
         **dict.fromkeys(("v4-1.before.example", "v6-1.during.example", None), (free.name, "allow")),
         refused: (closed.name, "drop"),
     }
+    assert "DNS name refused" in world.host.agent_log.read_text()
     assert observer.drops["name_refused"] == 1
     assert f"-> v4-1.before.example:443 ({earlier})" in flow_line(flows["v4-1.before.example"])
     assert f"DNS query for {refused}  group '{group}' restricts DNS" in flow_line(flows[refused])

@@ -20,6 +20,7 @@ from plait.frontends.docker.endpoints import DockerEndpoints
 from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent, EndpointSettings
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.engines import labels, serving
+from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import is_routed_out
 from plait.intent import IntentError, NotFound
@@ -201,6 +202,8 @@ class LabelReconciler:
             for asking in sharing:
                 named = (*labels.read_groups(asking.container.labels), *labels.read_groups(asking.of_service))
                 groups += [(await intent.groups.get(each)).id for each in named]
+                domains = labels.read_domains(asking.container.labels, asking.of_service)
+                groups += await groups_for(intent, domains)
             await serving.filter_by(self.site, place.port, groups)
         except (IntentError, Invalid) as error:
             with suppress(NotFound):

@@ -18,8 +18,9 @@ from plait.agent.frontend import Site
 from plait.frontends.docker.engine import DockerEngine, ListedContainer
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
+from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import HttpError
-from plait.intent import NotFound
+from plait.intent import IntentError, NotFound
 from plait.intent.closing import closed_group
 from plait.model.checks import Invalid
 from plait.model.policy import CLOSED
@@ -171,10 +172,12 @@ async def first_groups(
         return ()
     # It exists from now on, for the starts during which Docker does not answer.
     closed = await closed_group(intent)
-    with suppress(Invalid, NotFound):
+    with suppress(Invalid, IntentError):
         named = {frozenset(name for each in of_one for name in labels.read_groups(each)) for of_one in asked}
-        if len(named) == 1:
-            return tuple([(await intent.groups.get(name)).id for name in sorted(named.pop())])
+        domains = {labels.read_domains(*of_one) for of_one in asked}
+        if len(named) == len(domains) == 1:
+            groups = [(await intent.groups.get(name)).id for name in sorted(named.pop())]
+            return (*groups, *await groups_for(intent, domains.pop()))
     return (closed,)
 
 

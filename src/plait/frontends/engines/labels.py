@@ -3,6 +3,7 @@
 plait.service=web:80:8080        it is a backend of service web: port 80 there is 8080 here
 plait.health=http:/healthz       the health check of its service
 plait.groups=servers,monitored   its security groups; plait.group is the same
+plait.domains=*.example.com:443  its only egress; plait.domain is the same
 plait.publish=8080:80            external port 8080 is forwarded to its service, or to it alone
 """
 
@@ -11,6 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
+from plait.frontends.engines.domain_groups import Destination, destination
 from plait.intent.external.publishing import PortNumber, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks
@@ -20,7 +22,8 @@ from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 GROUPS = ("plait.groups", "plait.group")
-ALL = (SERVICE, HEALTH, *GROUPS, PUBLISH)
+DOMAINS = ("plait.domains", "plait.domain")
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH)
 
 
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,12 +37,13 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     health: HealthCheck | None = None
     groups: tuple[str, ...] = ()
+    domains: frozenset[Destination] = frozenset()
     published: tuple[PortNumber, ...] = ()
 
 
 def is_ours(name: str) -> bool:
     """Whether a label may be meant for Plait, however it is spelt: also `Plait-Group`."""
-    return name.lower().startswith("plait.") or _normalised(name) in GROUPS
+    return name.lower().startswith("plait.") or _normalised(name) in (*GROUPS, *DOMAINS)
 
 
 def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
@@ -80,6 +84,15 @@ def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(checks.name(each, "group") for groups in named.values() for each in groups)
 
 
+def read_domains(*labels: Mapping[str, str]) -> frozenset[Destination]:
+    """Return the destinations that a container may reach. Raises Invalid, also for an empty label."""
+    named = [(label, _listed(each[label])) for each in labels for label in DOMAINS if label in each]
+    for label, texts in named:
+        if not texts:
+            raise Invalid(f"label {label} is empty: name a domain like example.com:443, or leave it out")
+    return frozenset(destination(text) for _, texts in named for text in texts)
+
+
 def read(labels: Mapping[str, str]) -> ContainerSettings:
     """Raises Invalid with the label that can't be read. Labels of others are passed over."""
     groups = read_groups(labels)
@@ -95,6 +108,7 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
             ports=tuple(parse_port(each) for each in _listed(ports)),
             health=None if health is None else health.of(None),
             groups=groups,
+            domains=read_domains(labels),
             published=tuple(parse_number(each) for each in _listed(labels.get(PUBLISH, ""))),
         )
     except Invalid as error:

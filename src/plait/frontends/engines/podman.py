@@ -69,7 +69,7 @@ class PodmanLabels:
         for ignored in labels.without_effect(found):
             raise Invalid(ignored)
         if self._site.engine.view.members("ports of namespace", namespace):
-            return ContainerSettings(groups=settings.groups)
+            return ContainerSettings(groups=settings.groups, domains=settings.domains)
         return settings
 
     def _note(self, problem: str | None) -> None:

@@ -17,6 +17,7 @@ from contextlib import suppress
 
 import msgspec
 
+from plait.frontends.engines.domain_groups import remove_unused
 from plait.frontends.engines.options import NetworkOptions
 from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egress
 from plait.intent.cluster.docker import docked_networks
@@ -236,6 +237,7 @@ async def give_up(intent: Intent, id: str) -> None:
         for subnet in subnets:
             await intent.subnets.delete(subnet)
         await intent.networks.delete(network.id)
+        await remove_unused(intent)
 
 
 async def route(intent: Intent, network: Network, options: NetworkOptions, *, is_new: bool) -> str | None:

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec
+from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import outside_of
 from plait.intent import Intent, IntentError, NotFound, Taken
@@ -60,7 +61,8 @@ async def attach(
 
     Raises as `Attachments.attach`; then nothing is left.
     """
-    groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups)))
+    of_domains = await groups_for(site.intent(wanted.project), settings.domains)
+    groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups, *of_domains)))
     spec = replace(wanted.port, groups=groups, aliases=await _free_aliases(site, wanted, settings))
     attached = await attachments.attach(key, replace(wanted, port=spec))
     port, service = attached.port, None

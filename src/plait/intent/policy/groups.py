@@ -25,12 +25,14 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import InUse, NotFound, some
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject, NamedObjects
 from plait.intent.policy.rules import Rules
 from plait.intent.ports.known_groups import refuse_mixed
 from plait.intent.ports.port_spec import check_policy
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.domains import DOMAIN_RULES
 from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
 from plait.store import keys
@@ -64,6 +66,8 @@ class Groups(NamedObjects[Group]):
     ) -> Group:
         """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid."""
         check_group_name(name)
+        if restrict_dns:
+            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
 
         async def make(failed: Failed) -> Plan[Group]:
             await self._refuse_taken(name, failed)
@@ -119,6 +123,8 @@ class Groups(NamedObjects[Group]):
         }
         if name is not UNSET:
             check_group_name(name)
+        if restrict_dns is True:
+            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
             return await self._update(ref, wanted)
         wanted["stateful"] = stateful

@@ -10,6 +10,7 @@ from typing import Any, TypedDict, Unpack
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
 from plait.intent.errors import InUse, NotFound, SoughtName, Taken
 from plait.intent.lookup import names
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
 from plait.model import checks, domains
@@ -90,6 +91,8 @@ class Rules(InProject):
         """As `add`, for all of several rules or none. Their names are `name`, `name:2` and so on."""
         if len(rules) > MAX_AT_ONCE:
             raise Invalid(f"these are {len(rules)} rules: add at most {MAX_AT_ONCE} at once, or use a range")
+        if any(each.get("domain") is not None for each in rules):
+            await refuse_older_agents(self.store, domains.DOMAIN_RULES, "enforce rules with domains")
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 
         async def make(failed: Failed) -> Plan[Sequence[Rule]]:

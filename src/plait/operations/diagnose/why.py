@@ -37,6 +37,7 @@ WhyAnswer = TypedDict(
         "to": str | None,
         "from_address": str | None,
         "to_address": str | None,
+        "domain": str | None,
         "protocol": str | None,
         "port": int | None,
         "notes": list[str],
@@ -54,6 +55,7 @@ WhyAnswer = TypedDict(
 @operation(
     "why",
     "plait why web-1 db-1 --port 5432",
+    "plait why web-1 api.example.com:443",
     "plait why --from-outside 198.51.100.7 203.0.113.20:443",
     "plait why --from-outside 198.51.100.7 db-1 --port 5432",
 )
@@ -100,6 +102,10 @@ async def why(
             raise click.UsageError("--from-outside replaces FROM and its address")
         to, own = ends(source)
         number = _number(own) if own else number
+    elif (parts := ends(to))[1].isdigit():
+        if number not in (None, _number(parts[1])):
+            raise click.UsageError(f"{to} has a port already: leave out --port {number}")
+        to, number = parts[0], _number(parts[1])
     question = _question(number, **asked)
     if client is not None:
         answer = await why_from_outside(context.store, client, to, question, project=context.project)
@@ -170,7 +176,7 @@ def _what(answer: "WhyVerdict") -> str:
         return f"{source} to {target}"
     number = f" {attempt.number}" if attempt.protocol.has_ports else ""
     ends = f"{attempt.source} to {attempt.target}"
-    names = f"{source} to {target or attempt.target}"
+    names = f"{source} to {target or attempt.domain or attempt.target}"
     return f"{names}, {attempt.protocol}{number} ({ends})"
 
 
@@ -194,6 +200,7 @@ def _as_json(answer: "WhyVerdict") -> WhyAnswer:
         "to": None if answer.target is None else answer.target.name,
         "from_address": None if attempt is None else attempt.source,
         "to_address": None if attempt is None else attempt.target,
+        "domain": None if attempt is None else attempt.domain,
         "protocol": None if attempt is None else str(attempt.protocol),
         "port": None if attempt is None or not attempt.protocol.has_ports else attempt.number,
         "notes": list(answer.notes),

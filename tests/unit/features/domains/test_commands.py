@@ -61,3 +61,17 @@ def test_a_file_with_domains_is_applied_and_exported(plait, tmp_path: Path) -> N
     assert plait.ok("group", "show", "web", "-o", "json").json["restrict_dns"]
     file.write_text(plait.ok("export").out)
     assert plait("diff", "-f", str(file)).code == 0
+
+
+def test_why_judges_an_outside_name_by_its_query_and_by_its_connection(plait) -> None:
+    plait.ok("network", "create", "net", "--subnet", "10.0.0.0/24")
+    plait.ok("port", "create", "p", "--network", "net", "--group", "web")
+    plait.ok("rule", "add", "web", "--name", "api", "--egress", "--domain", "*.example.com", "--port", "443")
+    allowed, other_port, refused = (
+        plait("why", "p", target, "-o", "json").json
+        for target in ("API.example.com:443", "api.example.com:80", "evil.example:443")
+    )
+    assert (allowed["domain"], allowed["there"]["out"]["rule"]) == ("api.example.com", "api")
+    assert not other_port["there"]["out"]["allowed"]
+    assert "no rule allows the name evil.example" in refused["reason"]
+    assert "--egress --protocol tcp --port 443 --domain evil.example" in refused["way_out"]

@@ -26,7 +26,7 @@ class AnswerAddresses(NamedTuple):
 
 
 def addresses_in(answer: bytes) -> AnswerAddresses:
-    """Return the addresses of the asked type at the end of the name's CNAME chain; none for bad bytes.
+    """Return the addresses of the asked type behind the name's CNAME records; none for bad bytes.
 
     Records of other names and sections don't count. The hints of HTTPS and SVCB records do, because clients
     may connect to them (RFC 9460, section 7.3).

@@ -1,0 +1,242 @@
+"""Learns the addresses of domains from the resolver, and removes them when they have expired.
+
+Rule 1: an address belongs to a security group and a domain. Only public addresses that are not Plait's count.
+Rule 2: an address expires a grace period after its TTL and its last connection. Where connections can't be
+listed (under a controller, in a stateless group), it stays as long as its rule.
+Rule 3: at a limit, the oldest unused addresses whose TTL has ended are removed. If there are none, the answer
+is refused.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.driver import Driver
+from plait.agent.part import Part
+from plait.features.dns.agent import Dns
+from plait.features.dns.resolver.answer_addresses import MAX_ADDRESSES
+from plait.features.dns.resolver.outside_answers import PATIENCE_S, OpenAddresses, OpenResult, RefusedName
+from plait.features.dns.resolver.upstream import MAX_TTL_S
+from plait.features.domains.connections import destinations
+from plait.features.domains.options import MIN_GRACE_S, DomainOptions
+from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress, OwnAddresses, own_addresses
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.domains import DOMAIN_RULES, covering, is_public
+from plait.model.entities import LiveHost, Port
+from plait.model.policy import Action, Group, Rule
+from plait.model.slots import slots_of
+from plait.model.view.records import Attachment, Change, Key
+from plait.net.appctl import AppctlError
+from plait.net.netlink import all_addresses
+from plait.net.stream import Unreachable
+from plait.net.vswitch.types import USERSPACE
+from plait.protocols.token_buckets import TokenBuckets
+
+log = structlog.get_logger("plait.policy")
+
+MAX_OF_GROUP = 4096
+MAX_OF_HOST = 16384
+EVICTED_AT_ONCE = 512
+SWEEP_S = 60.0
+LOGGED_PER_S = 20
+_OWN_KINDS = frozenset({"host", "network", "subnet", "joined", "ports of group"})
+
+
+def parts(driver: Driver) -> Iterator[Part]:
+    yield DomainRules(driver)
+
+
+class DomainRules(Part):
+    """The learned addresses of one host."""
+
+    abilities = (DOMAIN_RULES,)
+
+    def __init__(self, driver: Driver) -> None:
+        self._engine, self._view, self._switch = driver.engine, driver.engine.view, driver.switch
+        self._rundir = driver.rundir
+        self._grace_s = driver.config.of(DomainOptions).domain_grace_s
+        self._own: dict[str, OwnAddresses] = {}
+        self._own_read_at = self._evicted_at = self._refused_at = -math.inf
+        self._local: frozenset[str] = frozenset()
+        self._confirmed, self._has_addresses = asyncio.Event(), asyncio.Event()
+        self._evicting = asyncio.Lock()
+        self._logs = TokenBuckets(LOGGED_PER_S, 1 / LOGGED_PER_S)
+        dns = driver.parts.get(Dns)
+        dns.hooks.open, dns.hooks.on_refused = self._open, self._log_refusal
+        self._has_resolver = dns.has_resolver
+        self._engine.on_dirty(self._on_dirty, endpoints=False)
+        self._report_missing_resolver()
+
+    def confirmed(self) -> None:
+        self._confirmed.set()
+        self._confirmed.clear()
+
+    async def run(self) -> None:
+        """Sweep for ever, while there are addresses."""
+        await self._engine.gate.opened()
+        while self._view.count(DomainAddress) or await self._has_addresses.wait():
+            await asyncio.sleep(min(SWEEP_S, self._grace_s / 4))
+            self._has_addresses.clear()
+            await self._sweep(time.time())
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        if self._own and any(key.kind in _OWN_KINDS for key in dirty):
+            self._own.clear()
+        if not self._has_resolver:
+            self._report_missing_resolver()
+
+    def _report_missing_resolver(self) -> None:
+        text = "rules with domains allow nothing without the resolver: turn on options dns and host_services"
+        is_missing = not self._has_resolver and self._view.sets("domain rules")
+        self._engine.faults.replace("domain rules", [self._engine.faults.problem(text)] if is_missing else ())
+
+    def _log_refusal(self, refused: RefusedName) -> None:
+        if (port := self._view.get(Port, refused.port)) is None:
+            return
+        groups = (self._view.get(Group, id) for id in port.groups)
+        is_logged = any(each and each.log and each.log.covers(Action.DENY) for each in groups)
+        if is_logged and self._logs.take(port.project, time.monotonic()):
+            log.info("DNS name refused", domain=refused.name, port=port.id, group=refused.group)
+
+    # -- learning
+
+    async def _open(self, request: OpenAddresses) -> OpenResult | None:
+        """Return when the switch allows the addresses of an answer; None if that takes too long."""
+        rules = self._rules_for(request)
+        until = math.ceil(time.time()) + min(request.ttl_s, MAX_TTL_S)
+        records = {
+            DomainAddress(rule.group, rule.domain or "", address, until)
+            for rule in rules
+            for address in request.addresses[:MAX_ADDRESSES]
+            if self._may_open(rule.group, address)
+        }
+        if not rules or (self._full_groups(records) and not await self._evict_for(records)):
+            return OpenResult(request.number, is_refused=True)
+        newer = [each for each in records if each.until > (self._known(each) or replace(each, until=0)).until]
+        if newer:
+            self._engine.change(Change(DomainAddress, each.id, each) for each in newer)
+            self._has_addresses.set()
+        owners = [Key(ADDRESS, each.address) for each in records]
+        owners += (Key("rule", rule.id) for rule in rules)
+        owners += (Key("slot", slot.id) for rule in rules for slot in slots_of(rule))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                while self._switch.connection is None or not all(map(self._engine.has_flows_of, owners)):
+                    await self._confirmed.wait()
+                return OpenResult(request.number)
+        return None
+
+    def _rules_for(self, request: OpenAddresses) -> list[Rule]:
+        port, domains = self._view.get(Port, request.port), set(covering(request.name))
+        groups = () if port is None else port.groups
+        rules = (rule for id in groups for rule in self._view.members("domain rules", id).values())
+        return [each for each in rules if isinstance(each, Rule) and each.domain in domains]
+
+    def _may_open(self, group: str, address: str) -> bool:
+        try:
+            if str(checks.ip(address)) != address or not is_public(address):
+                return False
+        except Invalid:
+            return False
+        return not self._is_own(group, address)
+
+    def _is_own(self, group: str, address: str) -> bool:
+        if self._rundir is not None and time.monotonic() > self._own_read_at + 1:
+            with suppress(OSError):
+                self._local, self._own_read_at = all_addresses(), time.monotonic()
+        if group not in self._own:
+            self._own[group] = own_addresses(self._view, group)
+        return address in self._local or self._own[group].has(address)
+
+    def _known(self, record: DomainAddress) -> DomainAddress | None:
+        return self._view.get(DomainAddress, record.id)
+
+    # -- limits
+
+    def _full_groups(self, records: Collection[DomainAddress]) -> set[str]:
+        """Return the groups that have no room for these records; all groups if the host has none."""
+        new = [each.group for each in records if self._known(each) is None]
+        if new and self._view.count(DomainAddress) + len(new) > MAX_OF_HOST:
+            return {*new, *self._view.sets(OF_GROUP)}
+        return {id for id in set(new) if len(self._view.members(OF_GROUP, id)) + new.count(id) > MAX_OF_GROUP}
+
+    async def _evict_for(self, records: Collection[DomainAddress]) -> bool:
+        """Remove old addresses, once a second at most. Return whether there is room for `records`."""
+        async with self._evicting:
+            if (full := self._full_groups(records)) and time.monotonic() > self._evicted_at + 1:
+                self._evicted_at, now = time.monotonic(), time.time()
+                of_full = (each for each in self._view.all(DomainAddress) if each.group in full)
+                old = sorted(
+                    (each for each in of_full if each.until + MIN_GRACE_S < now), key=lambda each: each.until
+                )
+                self._remove((await self._unused(old, now))[:EVICTED_AT_ONCE])
+        if not self._full_groups(records):
+            return True
+        self._refused_at = time.monotonic()
+        text = (
+            f"DNS answers are refused, because rules with domains allow {MAX_OF_GROUP:,} addresses for a "
+            f"security group and {MAX_OF_HOST:,} for a host: allow large providers by their prefixes"
+        )
+        self._engine.faults.set("domain addresses", text, is_warning=True)
+        return False
+
+    # -- expiry
+
+    async def _sweep(self, now: float) -> None:
+        """Remove expired addresses, and those that have become Plait's own."""
+        if time.monotonic() > self._refused_at + SWEEP_S or not self._view.count(DomainAddress):
+            self._engine.faults.clear("domain addresses")
+        self._remove(
+            [each for each in self._view.all(DomainAddress) if self._is_own(each.group, each.address)]
+        )
+        # Several sweeps look for connections, so that short ones keep an address, too.
+        aging = [each for each in self._view.all(DomainAddress) if each.until + self._grace_s / 2 < now]
+        unused = await self._unused([each for each in aging if self._can_expire(each)], now)
+        self._remove([each for each in unused if each.until + self._grace_s < now])
+
+    def _can_expire(self, record: DomainAddress) -> bool:
+        group = self._view.get(Group, record.group)
+        if group is None or not self._view.ranks(record.address_set):
+            return True
+        return self._rundir is not None and group.stateful
+
+    async def _unused(self, records: Sequence[DomainAddress], now: float) -> list[DomainAddress]:
+        """Renew the records that a connection uses, and return the others; none if that is not known."""
+        if self._rundir is None or not records:
+            return list(records)
+        zones = {group: self._zones(group) for group in {each.group for each in records}}
+        here = self._view.get(LiveHost, self._view.host)
+        is_userspace = here is not None and here.datapath == USERSPACE
+        try:
+            found = await destinations(
+                self._rundir, set[int]().union(*zones.values()), is_userspace=is_userspace
+            )
+        except (AppctlError, Unreachable) as error:
+            text = f"addresses of domains don't expire, because connections can't be listed ({error})"
+            self._engine.faults.set("domain expiry", f"{text}: run 'plait doctor'", is_warning=True)
+            return []
+        self._engine.faults.clear("domain expiry")
+        unchanged = [each for each in records if self._known(each) == each]
+        used = {
+            each for each in unchanged if any((zone, each.address) in found for zone in zones[each.group])
+        }
+        if used:
+            self._engine.change(
+                Change(DomainAddress, each.id, replace(each, until=int(now))) for each in used
+            )
+        return [each for each in unchanged if each not in used]
+
+    def _zones(self, group: str) -> set[int]:
+        """Return the conntrack zones of a group's ports, which are their port numbers."""
+        attachments = (self._view.get(Attachment, id) for id in self._view.members("ports of group", group))
+        return {each.ofport for each in attachments if each is not None}
+
+    def _remove(self, records: Sequence[DomainAddress]) -> None:
+        if records:
+            self._engine.change(Change(DomainAddress, each.id, None) for each in records)

@@ -1,0 +1,23 @@
+"""The destinations of the connections in a local switch's tracker."""
+
+import re
+from collections.abc import Set
+
+from plait.net.appctl import appctl
+
+_CONNECTION = re.compile(r"^\w+,orig=\(src=[^,]+,dst=([^,)]+).*,zone=(\d+)", re.MULTILINE)
+
+
+async def destinations(rundir: str, zones: Set[int], *, is_userspace: bool) -> set[tuple[int, str]]:
+    """Return the zone and the destination of each connection in these zones. Raises as `appctl`.
+
+    The kernel lists all of its connections for each request, so it is asked only once.
+    """
+    requests: list[tuple[str, ...]] = [("netdev@ovs-netdev", f"zone={zone}") for zone in zones]
+    if zones and not is_userspace:
+        requests = [("system@ovs-system",)]
+    found: set[tuple[int, str]] = set()
+    for arguments in requests:
+        listed = await appctl(rundir, "dpctl/dump-conntrack", *arguments)
+        found.update((int(zone), address) for address, zone in _CONNECTION.findall(listed))
+    return found

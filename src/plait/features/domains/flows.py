@@ -1,0 +1,42 @@
+"""The flows of learned addresses. An address has none while no rule names its domain."""
+
+from collections.abc import Iterator
+
+from plait.apps.security_groups import ONWARD, prefix_clauses
+from plait.features.domains.view import ADDRESS, DomainAddress
+from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, ETH_TYPES, Fields
+from plait.flows.pipeline import Table
+from plait.flows.registers import POLICY
+from plait.model.view.lens import Lens
+from plait.wire.openflow.oxm import match
+
+_ABOVE_RULES = 5000
+
+
+def address(lens: Lens, id: str) -> Iterator[Flow]:
+    """Put an address into the sets of the domains that it was resolved for."""
+    records = lens.members(ADDRESS, id).values()
+    yield from prefix_clauses(
+        lens, [each.address_set for each in records if isinstance(each, DomainAddress)], id
+    )
+
+
+def narrow_cache(lens: Lens, id: str) -> Iterator[Flow]:
+    """Make the datapath cache a policy's verdicts for single addresses, if one of its rules has a domain.
+
+    Open vSwitch caches a drop for the widest prefix that its flows permit, and revalidates it only after it
+    has confirmed a change. The first packet to a new address in that prefix would be lost. A mask that is no
+    prefix prevents this. These flows match only addresses that are never routed: 127.0.0.0, 255.0.0.0,
+    :: and 8000::.
+    """
+    number = lens.policy_number(id) if lens.is_policy(id) else None
+    if number is None or not any(lens.members("domain rules", group) for group in id.split(",")):
+        return
+    for table, way, end in ((Table.EGRESS_RULES, ONWARD, "dst"), (Table.INGRESS_RULES, ANSWERING, "src")):
+        for version, bits in ((4, 32), (6, 128)):
+            unrouted: Fields = {
+                f"ipv{version}_{end}": (127 << 24 if version == 4 else 0, (1 << bits - 1) - 1)
+            }
+            fields = {**POLICY.is_(number), **way, "eth_type": ETH_TYPES[version], **unrouted}
+            yield flow(table, _ABOVE_RULES, match(**fields), b"")

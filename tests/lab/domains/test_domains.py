@@ -1,0 +1,83 @@
+"""Rules with domains, judged by real packets and a DNS server of the tests' own."""
+
+import signal
+
+import pytest
+from tests.lab.domains.conftest import World, passing
+from tests.lab.observe.conftest import do
+from tests.support.flowwatch import FlowWatch
+from tests.support.internet import OTHER_PORT, connect, echoes, query, resolve, retransmits, upstream_of
+
+from plait.lab.outside import FAR_V6, GATEWAY_V4
+from plait.lab.waiting import wait_until
+
+RULE = "--name web --domain *.example.com --port 443"
+
+
+@pytest.mark.parametrize("names", [20, pytest.param(1000, marks=pytest.mark.slow)])
+def test_first_connections_lose_no_packet_and_none_to_another_name_passes(world: World, names: int) -> None:
+    end = world.member(world.group(RULE))
+    assert not passing(end, FAR_V6)
+    for number in range(1, names + 1):
+        label = f"v4-{number // 10}" if number % 10 == 0 else f"v6-{number}"
+        other = f"v4-{number // 10 + 128}" if number % 10 == 0 else f"v6-{number + 4096}"
+        assert not passing(end, resolve(world.free, f"{other}.other.example"))
+        assert resolve(end, f"{other}.secret.example") == "NXDOMAIN"
+        with connect(end, resolve(end, f"{label}.n{names}.example.com", by_tcp=number % 7 == 0)) as first:
+            assert (retransmits(first), echoes(first)) == (0, True), label
+    assert not [name for name in world.internet.asked if "secret" in name]
+
+
+@pytest.mark.slow
+def test_an_answer_opens_only_its_name_for_its_group_and_port_until_the_rule_is_removed(world: World) -> None:
+    group = world.group(RULE)
+    end, other = world.member(group), world.member(world.group(RULE))
+    world.internet.records |= {
+        "www.example.com": [
+            "www.example.com. CNAME cdn.example.",
+            "x. A 192.0.2.2",
+            "cdn.example. A 192.0.2.1",
+        ],
+        "own.example.com": [f"own.example.com. A {each}" for each in (GATEWAY_V4, "10.99.0.1", "100.64.0.1")],
+        "hint.example.com": ["hint.example.com. HTTPS 1 . ipv4hint=192.0.2.3"],
+    }
+    for name, type in (("www", "A"), ("own", "A"), ("hint", "HTTPS")):
+        assert query(end, f"{name}.example.com", type).answer
+    addresses = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+    assert passing(end, *addresses) == {"192.0.2.1", "192.0.2.3"}
+    assert passing(end, *addresses, port=OTHER_PORT) == passing(other, *addresses) == set()
+    clauses = "\n".join(each for each in world.host.switch.flows() if "conjunction" in each)
+    assert [each in clauses for each in ("192.0.2.3", GATEWAY_V4, "10.99.", "100.64.")] == [
+        True,
+        *[False] * 3,
+    ]
+    do(world.lab, f"rule remove {group} web --wait")
+    assert not passing(end, *addresses)
+
+
+@pytest.mark.slow
+def test_known_addresses_outlive_the_agent_and_connections_outlive_the_ttl(world: World) -> None:
+    end, host = world.member(world.group(RULE)), world.host
+    options = {"dns_upstreams": upstream_of(world.lab), "lease_ttl_s": 60}
+    used, idle = (resolve(end, f"v4-{number}.example.com") for number in (120, 121))
+    with connect(end, used) as lasting:
+        watch = FlowWatch.start(host)
+        host.kill_agent(signal.SIGKILL)
+        assert passing(end, used, idle) == {used, idle}
+        host.start_agent(**options)
+        world.lab.wait_ready("h1")
+        assert watch.stop() == []
+        host.kill_agent(signal.SIGKILL)
+        new = resolve(end, "v4-122.example.com")
+        assert (new, passing(end, new), resolve(end, "a.example")) == ("192.0.2.122", set(), "NXDOMAIN")
+        host.start_agent(**options, domain_grace_s=5)
+        wait_until(lambda: bool(passing(end, new)), "the next agent opens the address")
+        unused = resolve(end, "v4-123.example.com")
+        wait_until(
+            lambda: not any(unused in each for each in host.switch.flows()), "it expires", timeout_s=30
+        )
+        assert not passing(end, unused)
+        assert echoes(lasting)
+    host.kill_agent(signal.SIGTERM)
+    host.start_agent(**options)
+    world.lab.wait_ready("h1")
