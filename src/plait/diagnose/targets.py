@@ -68,12 +68,17 @@ async def resolve(reading: ViewReader, store: Store, project: str, sender: Port,
     return found
 
 
-def outside_name(target: str) -> str | None:
-    """Return the canonical form of a name that a resolver would forward; None for any other text."""
-    with suppress(Invalid):
+async def outside_name(store: Store, project: str, target: str) -> str | None:
+    """Return the canonical form of a name outside of Plait; None for other texts, such as NAME.NETWORK."""
+    try:
         name = outside_names.domain(target)
-        return None if "*" in name or f".{name}".endswith(f".{ZONE}") else name
-    return None
+    except Invalid:
+        return None
+    with suppress(NotFound, Invalid):
+        await names.resolve(store, Network, project, name.partition(".")[2])
+        return None
+    is_ours = f".{name}".endswith(f".{ZONE}") or "." not in name.removeprefix(TASKS)
+    return None if is_ours or "*" in name else name
 
 
 async def of_project(store: Store, project: str, target: str) -> Target | None:

@@ -128,7 +128,7 @@ async def why(
     try:
         resolved = await records.resolved(project, sender, target)
     except NotFound:
-        if (name := outside_name(target)) is None:
+        if (name := await outside_name(store, project, target)) is None:
             raise
         resolved = _outside_target(sender, name, question)
 
