@@ -23,8 +23,8 @@ from plait.lab.lab import Lab
 GOAL_MS = 1000.0
 
 
-def add_and_delete(lab: Lab, laptop: Laptop, address: str) -> tuple[float, float]:
-    """Return the milliseconds from `add` to the first answer, and from `delete` to the last one."""
+def add_and_delete(lab: Lab, laptop: Laptop, address: str) -> tuple[float, float, float]:
+    """Return the ms from `add` to the first answer, and from `delete` to its end and the last one."""
     added_at = time.time()
     laptop.up(plait(lab, "device add ana --network web").stdout)
     ping = ["ip", "netns", "exec", laptop.namespace, "ping", "-D", "-i", "0.005", "-w", "8", address]
@@ -33,8 +33,9 @@ def add_and_delete(lab: Lab, laptop: Laptop, address: str) -> tuple[float, float
         next(line for line in pinging.stdout if "bytes from" in line)
         deleted_at = time.time()
         plait(lab, "device delete ana")
+        command_ms = 1000 * (time.time() - deleted_at)
         answers = re.findall(r"\[([\d.]+)\] \d+ bytes from", pinging.stdout.read())
-    return 1000 * (deleted_at - added_at), 1000 * (float(answers[-1]) - deleted_at)
+    return 1000 * (deleted_at - added_at), command_ms, 1000 * (float(answers[-1]) - deleted_at)
 
 
 def main() -> None:
@@ -47,9 +48,11 @@ def main() -> None:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24")
         address, laptop = lab.endpoint("db", network="web", host="h2").address, Laptop(lab)
-        added, deleted = zip(*(add_and_delete(lab, laptop, address) for _ in range(runs)), strict=True)
+        results = [add_and_delete(lab, laptop, address) for _ in range(runs)]
+    added, ended, deleted = zip(*results, strict=True)
     record = Record("devices")
     record.add("device add and wg-quick up: until the first answer", added, at="2 hosts")
+    record.add("device delete: until the command ends", ended, at="2 hosts")
     record.add("device delete: until the last answer", deleted, at="2 hosts", goal=at_most(GOAL_MS))
 
 
