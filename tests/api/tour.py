@@ -11,6 +11,7 @@ from tests.api.client import Client, Served
 from plait.api.resource import P, Resource
 from plait.api.resources import RESOURCES
 from plait.features.chains.model import CHAINS
+from plait.features.https.model import ABILITY as HTTP_ROUTES
 from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model.codec import encode
@@ -83,6 +84,7 @@ BUILD = (
     Step("function create", "", {"name": "fun", "members": ["db-1:db-2"]}, '"ingress":"db-1"'),
     Step("chain create", "", {"name": "chn", "from": ["grp"], "to": ["grp"], "through": ["fun"]}, '["fun"]'),
     Step("connect", "db-1 db-2", {}, "db-2"),
+    Step("http create", "", {"name": "www.example.com", "service": "svc"}, '"service":"svc"'),
     Step("mirror create", "", {"name": "tap", "ports": ["web"], "to": "db-1"}, '"to":"db-1"'),
 )
 LIMITED = (("network", "net"), ("port", "web"), ("floating", "fip"))
@@ -102,6 +104,7 @@ LISTED = (
     ("function", "fun"),
     ("chain", "chn"),
     ("mirror", "tap"),
+    ("http", "www.example.com"),
 )
 USE = (
     *(Step(f"{kind} set", name, {"title": "--help"}, '"title":"--help"') for kind, name in TITLED),
@@ -113,6 +116,7 @@ USE = (
     Step("function set", "fun", {"probe": "1s", "controller": None}, '"probe_s":1'),
     Step("chain set", "chn", {"ports": ["53/udp"]}, '["53/udp"]'),
     Step("mirror set", "tap", {"ports": [], "networks": ["net"]}, '"ports":[]'),
+    Step("http set", "www.example.com", {"port": 80}, '"port":80'),
     Step("backend set", "svc db-1", {"weight": 3}, '"weight":3'),
     Step("backend drain", "svc db-1", {}, "db-1"),
     Step("backend undrain", "svc db-1", {}, "db-1"),
@@ -143,6 +147,7 @@ REMOVE = (
     Step("group member remove", "grp db-1", {}, '"removed":1'),
     Step("rule remove", "grp ssh"),
     Step("backend remove", "svc db-1"),
+    Step("http delete", "www.example.com"),
     Step("service delete", "svc"),
     Step("unpublish", "8080/tcp"),
     Step("floating release", "fip"),
@@ -176,7 +181,7 @@ def bring_up(served: Served, project: str) -> None:
         transports=tuple(Transport),
         datapath="netdev",
         uplinks=("wan",),
-        abilities=(CHAINS, MIRRORS, ROUTES_MULTICAST),
+        abilities=(CHAINS, HTTP_ROUTES, MIRRORS, ROUTES_MULTICAST),
     )
 
     async def work(store) -> None:

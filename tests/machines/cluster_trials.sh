@@ -18,6 +18,7 @@ all_trials() {
     one_manager_again
     a_host_is_shut_out
     docker_is_installed_later
+    a_name_is_served_by_https
     a_database_is_closed
     a_backup_is_restored
     a_host_reboots

@@ -6,6 +6,7 @@
 all_trials() {
     remember_the_fresh_hosts
     the_tutorial_works
+    a_name_is_served_by_https
     each_host_reboots
     the_power_is_cut
     beside_ufw

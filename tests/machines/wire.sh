@@ -70,6 +70,7 @@ END
     done
     in_background dnsmasq ip netns exec "$wire" dnsmasq --keep-in-foreground --conf-file=/dev/null --pid-file= \
         --no-resolv --no-hosts --local=/#/ --host-record=far.example,198.51.100.10 --leasefile-ro --no-ping \
+        --host-record=shop.example.com,192.0.2.11 \
         --dhcp-authoritative --dhcp-range=192.0.2.0,static --dhcp-range=10.77.0.0,static "${leases[@]}" \
         "--dhcp-host=$(mac_of h3),10.77.0.2"
     in_background far ip netns exec "$far" busybox httpd -f -h "$place/site"
@@ -89,7 +90,7 @@ END
 
 remove_wire() {
     local name
-    for name in dnsmasq far tcpdump; do
+    for name in dnsmasq far pebble tcpdump; do
         stop_process $name
     done
     for name in "$wire" "$far"; do

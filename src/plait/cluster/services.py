@@ -2,8 +2,8 @@
 
 import shutil
 import subprocess
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from plait.cluster.files import write
@@ -64,6 +64,19 @@ def override(unit: str, text: str | None) -> None:
     _systemctl("daemon-reload")
 
 
+def define(unit: str, text: str | None) -> bool:
+    """Write a unit's own file, or remove it (None). Return whether that changed it."""
+    file = _DROP_INS / unit
+    if text == (file.read_text() if file.exists() else None):
+        return False
+    if text is None:
+        file.unlink()
+    else:
+        write(file, text.encode())
+    _systemctl("daemon-reload")
+    return True
+
+
 def is_overridden_otherwise(unit: str, text: str) -> bool:
     """Whether `override` has written other settings than these."""
     file = _DROP_INS / f"{unit}.d" / "plait.conf"
@@ -79,6 +92,17 @@ def start_if_failed(unit: str) -> None:
 def missing(packages: Mapping[str, str]) -> list[str]:
     """Return the packages whose program is not installed."""
     return [package for package, program in packages.items() if shutil.which(program) is None]
+
+
+@contextmanager
+def kept_off(unit: str) -> Iterator[None]:
+    """Keep the package that the block installs from starting its service, now and at the next boot."""
+    _systemctl("mask", "--quiet", unit)
+    try:
+        yield
+    finally:
+        _systemctl("unmask", "--quiet", unit)
+        disable(unit)
 
 
 def install(packages: Mapping[str, str]) -> None:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from plait.diagnose.extension import Diagnosis, ObjectOverview
     from plait.features.chains.intent import Chains, Functions
     from plait.features.devices.intent import Devices
+    from plait.features.https.intent import HttpRoutes
     from plait.features.metadata.intent import GuestMetadata
     from plait.features.mirrors.intent import Mirrors
     from plait.manifest.kinds.objects import AnnexFields, ManifestObject
@@ -118,15 +119,20 @@ class Command(NamedTuple):
 
 
 class Feature(NamedTuple):
-    """A folder of this package, the hooks that it uses, and its commands."""
+    """A folder of this package, the hooks that it uses, and its commands.
+
+    `label`: its label of containers, whose `FeatureLabel` is at "label:LABEL" (see `frontends/engines`).
+    """
 
     name: str
     hooks: tuple[Hook[Any], ...]
     commands: tuple[Command, ...] = ()
+    label: str = ""
 
 
 _ENDPOINTS, _SECURITY = "Networks and endpoints", "Security groups"
 _CHECKS = "Check and troubleshoot"
+_ACCESS = "Load balancing and external access"
 
 FEATURES = (
     Feature(
@@ -159,6 +165,15 @@ FEATURES = (
         "devices",
         (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, MANIFEST, DIAGNOSIS, STATUS, OPENINGS, REMOVAL),
         (Command("device", "Laptops and phones that join a network by WireGuard.", _ENDPOINTS, "group"),),
+    ),
+    Feature(
+        "https",
+        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
+        (
+            Command("http", "Host names at which services are served by HTTPS.", _ACCESS, before="floating"),
+            Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),
+        ),
+        label="plait.http",
     ),
     Feature("encryption", (PARTS,)),
     Feature("direct", (PARTS,)),
@@ -207,6 +222,10 @@ class FeatureIntents:
     @cached_property
     def chains(self) -> "Chains":
         return cast("type[Chains]", load("chains.intent:Chains"))(self.store, self.project)
+
+    @cached_property
+    def http_routes(self) -> "HttpRoutes":
+        return cast("type[HttpRoutes]", load("https.intent:HttpRoutes"))(self.store, self.project)
 
     @cached_property
     def mirrors(self) -> "Mirrors":

@@ -238,7 +238,9 @@ class Attachments(Part):
     async def _claim(self, device: str, key: str, wanted: AttachmentSpec) -> Port:
         await self._site.engine.gate.opened()
         await self._make_link(device, key, wanted.link)
-        namespace = wanted.link.namespace if isinstance(wanted.link, Veth) else None
+        # A port resolves the names of all networks in its namespace, except those of auxiliary ports.
+        link = wanted.link
+        namespace = link.namespace if isinstance(link, Veth) and not wanted.port.is_auxiliary else None
         preferred = wanted.port.preferred or self.former.take(device)
         spec = msgspec.structs.replace(
             wanted.port, host=self._host, device=device, namespace=namespace, preferred=preferred

@@ -56,17 +56,16 @@ async def whole(portions: AsyncGenerator[bytes, None], target: str) -> bytes:
     return bytes(body)
 
 
-async def listen(path: Path, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
-    """Yield the answer to a request in portions: first an empty one, when the answer has begun.
-
-    `body` is JSON.
-    """
+async def listen(
+    path: Path, method: str, target: str, body: bytes = b"", *, content_type: str = "application/json"
+) -> AsyncGenerator[bytes, None]:
+    """Yield the answer to a request in portions: first an empty one, when the answer has begun."""
     reader, writer = await asyncio.open_unix_connection(path)
     try:
         stream = HttpStream(h11.CLIENT, reader, writer)
         headers = [("Host", "engine"), ("Connection", "close")]
         if body:
-            headers += [("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
+            headers += [("Content-Type", content_type), ("Content-Length", str(len(body)))]
         request = h11.Request(method=method, target=target, headers=headers)
         stream.send(request, h11.Data(data=body), h11.EndOfMessage())
         if (head := await stream.response()) is None:

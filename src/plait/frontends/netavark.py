@@ -277,7 +277,7 @@ class Netavark(Part):
         asked = container.settings
         labelled = await self._labels.read(container.container_id, namespace)
         groups = (*asked.groups, *labelled.groups)
-        served = asked if asked.service is not None or asked.published else labelled
+        served = asked if asked.service or asked.published or asked.of_features else labelled
         settings = msgspec.structs.replace(served, groups=groups, domains=asked.domains | labelled.domains)
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns

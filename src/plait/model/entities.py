@@ -417,7 +417,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `aliases`. `namespace`: the network namespace of the endpoint on its host; ports of one container share
     it. While a port is not `enabled`, its device stays plugged in and no packet passes. A subport has a
     `parent` (an id): both are ports of one endpoint, on one host and behind the parent's device, where the
-    subport's frames have the VLAN tag `vlan`. `has_metadata`: the port has that `PortAnnex`.
+    subport's frames have the VLAN tag `vlan`. `has_metadata`: the port has that `PortAnnex`. An agent has
+    created a port that `is_auxiliary` to reach the network's services, so it keeps no engine's network alive.
 
     `workload`: the name of the port's container that outlasts the container: PROJECT/SERVICE of Compose, the
     service of a swarm, or else the container's own name.
@@ -448,6 +449,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     vlan: int | None = None
     has_metadata: bool = False
     other_names: OtherNames = OtherNames.FORWARD
+    is_auxiliary: bool = False
     workload: str | None = None
 
     def __post_init__(self) -> None:

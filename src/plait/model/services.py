@@ -125,7 +125,8 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     It is reachable from the network, and from all networks that routers join with it. `mac` answers for the
     addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
-    check that labels last gave it; None if a user created it.
+    check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
+    deleted with its last backend.
     """
 
     kind: ClassVar[str] = "service"
@@ -141,6 +142,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     health: HealthCheck | None = None
     aliases: tuple[str, ...] = ()
     declared: Declaration | None = None
+    is_auxiliary: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")

@@ -76,6 +76,7 @@ function create ids --member ids-in:ids-out
 floating create --network wan --address 203.0.113.20
 
 host create h4
+http create shop.example.com --service shop
 port address add web-1 10.0.0.50
 group member add web web-2
 rule add db --name postgres --group web --protocol tcp --port 5432
@@ -96,7 +97,7 @@ store dump plait.dump
 
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
-    r"|^store (accept$|copy|load|reopen)|^flows --port|--counters"
+    r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|remove)"
 )
 """Examples that need an agent, a cluster or a second store. Here they run as far as their refusal."""
 ENDLESS = re.compile(r"^(agent|api|controller|observe|docker relay)( --|$)|^events -f|--(watch|follow|wait)")

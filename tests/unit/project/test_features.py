@@ -31,7 +31,7 @@ WORDS = {
 OTHER_MEANINGS = {
     "chains": (
         *("net/firewall/", "net/host_uplink/", "net/nftables.py", "cluster/firewall.py", "lab/provider.py"),
-        "input_file.py",
+        *("input_file.py", "features/https/proxy/namespace.py"),
     ),
     "metadata": (
         *("wire/openflow/", "net/openflow.py", "agent/punts/dispatch.py"),

@@ -226,26 +226,44 @@ class LabelReconciler:
                 settings = labels.read({**each.of_service, **each.container.labels})
                 if settings.service is None:
                     numbers += settings.published
-                    continue
-                for place in places:
+                for place in places if settings.service is not None else ():
                     with applied.refusal_noted(each.container):
                         here = settings if place is places[0] else replace(settings, published=())
                         await self._serve_at(place, each, here, applied)
+                await self._serve_features(places, each, settings, applied)
         for place in reversed(places):
             with applied.refusal_noted(owner):
                 wanted = numbers if place is places[0] else ()
                 await serving.publish(self.site, place.port, wanted, place.docker.external)
 
+    async def _serve_features(
+        self,
+        places: Sequence[_Endpoint],
+        asking: LabelledContainer,
+        settings: ContainerSettings,
+        applied: AppliedLabels,
+    ) -> None:
+        """Apply the labels of features, in the project of the first of `places`."""
+        project = places[0].port.project
+        own = {each.port: each for each in places if each.port.project == project}
+
+        async def join(port: Port, asked: ContainerSettings) -> Service:
+            return await self._serve_at(own[port], asking, asked, applied)
+
+        settings = replace(settings, exposed=asking.container.exposed_tcp_ports)
+        for name, text in settings.of_features:
+            await labels.feature_label(name).apply(self.site.intent(project), text, settings, [*own], join)
+
     async def _serve_at(
         self, place: _Endpoint, asking: LabelledContainer, settings: ContainerSettings, applied: AppliedLabels
-    ) -> None:
+    ) -> Service:
         if swarm.SERVICE in asking.container.labels:
             service = await swarm.service_for(self.site, place.docker, place.port, settings)
         else:
             service = await serving.service_for(self.site.intent(place.port.project), place.port, settings)
         backends = applied.backends.setdefault(asking.container.id, [])
         if any(service.id == each.id for each, _ in backends):
-            return  # Routers join two of its networks, which share the service.
+            return service  # It has joined already, or routers join two of its networks.
         if service.id in applied.services_at(place.port):
             raise Invalid(f"another container at its address is a backend of service {service.name!r}")
         backends.append((service, place.port.id))
@@ -257,6 +275,7 @@ class LabelReconciler:
             external=place.docker.external,
             readiness=asking.readiness,
         )
+        return service
 
     async def _answer(self, task: LabelledContainer, place: _Endpoint, applied: AppliedLabels) -> None:
         """Make a swarm's task a backend at the virtual address of its service."""

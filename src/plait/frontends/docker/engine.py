@@ -149,6 +149,11 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         return bool(self.host_config.port_bindings)
 
     @property
+    def exposed_tcp_ports(self) -> tuple[int, ...]:
+        numbers = (each.removesuffix("/tcp") for each in self.config.exposed_ports or ())
+        return tuple(sorted(int(each) for each in numbers if each.isdecimal()))
+
+    @property
     def joined(self) -> list[EndpointSettings]:
         """The networks that it is in now, in the order in which Docker prefers their default routes.
 

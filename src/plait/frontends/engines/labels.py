@@ -5,31 +5,39 @@ plait.health=http:/healthz       the health check of its service
 plait.groups=servers,monitored   its security groups; plait.group is the same
 plait.domains=*.example.com:443  its only egress; plait.domain is the same
 plait.publish=8080:80            external port 8080 is forwarded to its service, or to it alone
+
+A feature may add a label of its own, whose text only that feature reads.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Protocol, cast
 
 import msgspec
 
+from plait import features
 from plait.frontends.engines.domain_groups import Destination, destination
+from plait.intent import Intent
 from plait.intent.external.publishing import PortNumber, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.services import HealthCheck, ServicePort
+from plait.model.entities import Port
+from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH)
+OF_FEATURES = {each.label: each.name for each in features.FEATURES if each.label}
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, *OF_FEATURES)
 
 
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings in a container's labels. `service` None: it is no backend.
 
-    `addresses`: those of the service; empty: Plait chooses them.
+    `addresses`: those of the service; empty: Plait chooses them. `is_auxiliary`: as in `Service`.
+    `of_features`: the features' labels with their texts. `exposed`: the TCP ports that its image names.
     """
 
     service: str | None = None
@@ -39,6 +47,30 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[str, ...] = ()
     domains: frozenset[Destination] = frozenset()
     published: tuple[PortNumber, ...] = ()
+    is_auxiliary: bool = False
+    of_features: tuple[tuple[str, str], ...] = ()
+    exposed: tuple[int, ...] = ()
+
+
+Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
+"""Makes a container's port a backend of the service of some settings, if it is none yet, and returns that."""
+
+
+class FeatureLabel(Protocol):
+    """A feature's label, which gives the services of a container a further use."""
+
+    async def apply(
+        self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join
+    ) -> None:
+        """Put the label in force at one of a container's ports. Raises IntentError, Invalid."""
+
+    async def withdraw(self, intent: Intent, port: Port, kept: Collection[str]) -> None:
+        """Undo the label at a port that stays, except for the services `kept` (ids)."""
+
+
+def feature_label(name: str) -> FeatureLabel:
+    """Return one of `OF_FEATURES`."""
+    return cast(FeatureLabel, features.load(f"{OF_FEATURES[name]}.label:LABEL"))
 
 
 def is_ours(name: str) -> bool:
@@ -55,12 +87,12 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
-    return any(is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH) for name in labels)
+    return any(is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, *OF_FEATURES) for name in labels)
 
 
 def without_effect(labels: Mapping[str, str]) -> Iterator[str]:
     """Yield a message for each label that is meant for Plait, filters nothing, and is not followed."""
-    if HEALTH in labels and SERVICE not in labels:
+    if HEALTH in labels and labels.keys().isdisjoint((SERVICE, *OF_FEATURES)):
         yield f"{HEALTH} has no effect without a service: add {SERVICE}"
     for name in labels:
         if not is_ours(name) and (meant := _normalised(name)) in ALL:
@@ -110,6 +142,7 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
             groups=groups,
             domains=read_domains(labels),
             published=tuple(parse_number(each) for each in _listed(labels.get(PUBLISH, ""))),
+            of_features=tuple((name, labels[name]) for name in OF_FEATURES if name in labels),
         )
     except Invalid as error:
         raise Invalid(f"labels can't be followed: {error}") from None

@@ -26,14 +26,17 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink, load_external
 from plait.intent.networks.qos import QosChange, QosTarget
+from plait.intent.ports.deletion import delete_ports
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
+from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network, Subnet, Transport
+from plait.model.entities import Network, Port, Subnet, Transport
 from plait.model.external import Publication
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 from plait.store import keys
+from plait.store.reads import decode_all
 
 ATTEMPTS = 8
 """Attempts at a network that other hosts make or remove at the same time."""
@@ -222,13 +225,15 @@ async def subnet_for(
 
 async def give_up(intent: Intent, id: str) -> None:
     """Remove a network with its services and its own router, unless it is still in use."""
-    in_use = [keys.docked.prefix(id), keys.port.prefix(id)]
-    if any(found.items for found in await intent.store.snapshots(in_use)):
+    docked, ports = await intent.store.snapshots([keys.docked.prefix(id), keys.port.prefix(id)])
+    if docked.items or not all(decode(Port, each.value).is_auxiliary for each in ports.items.values()):
         return
     with suppress(InUse, NotFound):
         network = await intent.networks.get(id)
         for service in await intent.services.list(network=network.id):
-            await intent.services.delete(service.id, cascade=True)
+            with suppress(NotFound):  # An auxiliary one is deleted by the agents, too.
+                await intent.services.delete(service.id, cascade=True)
+        await delete_ports(intent.store, decode_all(Port, ports.items), missing_is_fine=True)
         subnets = [each.id for each in await intent.subnets.list(network.id)]
         for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
             router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")

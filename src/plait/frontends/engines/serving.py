@@ -23,7 +23,7 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec
 from plait.frontends.engines.domain_groups import groups_for
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label
 from plait.frontends.publishing import outside_of
 from plait.intent import Intent, IntentError, NotFound, Taken
 from plait.intent.closing import named_groups, open_groups
@@ -65,17 +65,24 @@ async def attach(
     groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups, *of_domains)))
     spec = replace(wanted.port, groups=groups, aliases=await _free_aliases(site, wanted, settings))
     attached = await attachments.attach(key, replace(wanted, port=spec))
-    port, service = attached.port, None
-    intent = site.intent(port.project)
+    intent, joined = site.intent(attached.port.project), dict[ContainerSettings, Service]()
+
+    async def join(port: Port, asked: ContainerSettings) -> Service:
+        if asked not in joined:
+            joined[asked] = await service_for(intent, port, asked)
+            await serve(site, port, joined[asked], asked)
+        return joined[asked]
+
     try:
         if settings.service is not None:
-            service = await service_for(intent, port, settings)
-            await serve(site, port, service, settings)
+            await join(attached.port, settings)
         elif settings.published:
-            await publish(site, port, settings.published, None)
+            await publish(site, attached.port, settings.published, None)
+        for name, text in settings.of_features:
+            await feature_label(name).apply(intent, text, settings, [attached.port], join)
     except BaseException:
         await attachments.detach(key)
-        if service is not None:
+        for service in joined.values():
             await intent.declarations.settle(service.id)
         raise
     return attached
@@ -148,6 +155,7 @@ async def service_for(intent: Intent, port: Port, settings: ContainerSettings) -
         addresses=settings.addresses,
         health=settings.health,
         is_declared=True,
+        is_auxiliary=settings.is_auxiliary,
     )
     if (service := await find_service(intent, port, name)) is not None:
         return service
@@ -223,6 +231,8 @@ async def withdraw(site: Site, port: Port, kept: Collection[str]) -> None:
     intent = site.intent(port.project)
     for backend in (await uses_of(site.store, port.id)).backends:
         if backend.declared is not None and backend.service not in kept:
+            for name in OF_FEATURES:
+                await feature_label(name).withdraw(intent, port, kept)
             with suppress(NotFound):
                 await intent.backends.remove(backend.service, port.id)
             await intent.declarations.settle(backend.service)

@@ -85,6 +85,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     metadata: PortAnnex | None = None
     other_names: OtherNames = OtherNames.FORWARD
     preferred: tuple[str, ...] = ()
+    is_auxiliary: bool = False
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -160,5 +161,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "namespace": None,
     "enabled": None,
     "other_names": None,
+    "is_auxiliary": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

@@ -34,6 +34,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     health: HealthCheck | None = None
     aliases: tuple[str, ...] = ()
     is_declared: bool = False
+    is_auxiliary: bool = False
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):

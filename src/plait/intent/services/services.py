@@ -34,6 +34,8 @@ from plait.intent.services.service_state import ServiceState, read_state
 from plait.model import addresses, checks, spelling
 from plait.model.codec import decode
 from plait.model.dns_names import names_of_service
+from plait.model.entities import ProjectObject
+from plait.model.external import Publication
 from plait.model.services import Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
@@ -100,7 +102,7 @@ class Services(NamedObjects[Service]):
         return await carry_out(self.store, make, f"service {ref!r}")
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Service:
-        """Remove a service with its backends. Raises NotFound; InUse if it is published, unless `cascade`."""
+        """Remove a service with its backends. Raises NotFound; InUse if it has uses, unless `cascade`."""
         service = await self.get(ref)
         await delete_service(self.store, self.project, service.id, cascade=cascade)
         return service
@@ -161,6 +163,7 @@ class _Making:
             health=spec.health,
             aliases=tuple(map(spelling.domain, spec.aliases)),
             declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
+            is_auxiliary=spec.is_auxiliary,
         )
         service_spec.check(service)
         if not fixed:
@@ -197,11 +200,18 @@ _SPARE = 2
 
 
 async def delete_service(
-    store: Store, project: str, ref: str, *, cascade: bool, missing_is_fine: bool = False
+    store: Store,
+    project: str,
+    ref: str,
+    *,
+    cascade: bool,
+    missing_is_fine: bool = False,
+    if_empty: bool = False,
 ) -> None:
-    """Remove a service. Raises InUse if it is published, unless `cascade`; NotFound unless `missing_is_fine`.
+    """Remove a service. Raises InUse if it has uses, unless `cascade`; NotFound unless `missing_is_fine`.
 
-    It is gone by the first commit, which takes as many of its backends along as it can.
+    It is gone by the first commit, which takes as many of its backends along as it can. With `if_empty`, a
+    service that has a backend stays.
     """
 
     async def make(failed: Failed) -> Plan[Sequence[str]]:
@@ -218,11 +228,18 @@ async def delete_service(
                 f"service {now.name!r} is reached by {some('published port', published)}",
                 f"run 'plait unpublish {uses.publications[0].name}' first, or all at once with --force",
             )
+        if (users := uses.by(ProjectObject)) and not cascade:
+            raise InUse(
+                f"service {now.name!r} is used by {names.described(users[0])}",
+                "delete that first, or all at once with --force",
+            )
         view = await load(store, now.project, now.network)
         own = await store.snapshot(keys.service.folder(now.id))
         removed = [*records_of(now), *(write.key for use in uses.found for write in use.release())]
         removed += [key for key in own.items if key not in removed]
         prefix = keys.backend.prefix(now.id)
+        if if_empty and any(key.startswith(prefix) for key in own.items):
+            return Plan([])
         for key, item in own.items.items():
             if key.startswith(prefix):
                 removed += [each for each in records_of(decode(Backend, item.value)) if each != key]
@@ -231,6 +248,8 @@ async def delete_service(
             PrefixUnchanged(prefix, own.revision),
             view.unchanged,
             uses.unchanged,
+            # A feature's object may be moved to another service meanwhile.
+            *(KeyAt(use.key, use.revision) for use in uses.found if not isinstance(use.thing, Publication)),
         )
         room = MAX_COMMIT_OPS - _SPARE
         return Plan(removed[room:], compares, (*gone(removed[:room]), touched(view.network)))

@@ -1,0 +1,10 @@
+"""HTTPS by host name: a route sends a name's requests to a service, and Caddy serves it with a certificate.
+
+model.py       the stored route, and host names; records.py: its keys
+intent.py      creating, changing and deleting routes
+label.py       the label `plait.http` of containers
+fields.py      the fields that operations.py (commands, REST) and manifest.py share
+diagnose.py    routes in events; states.py: routes in `plait status`
+agent.py       starts and stops proxy/, which only hosts with a proxy import
+commands.py    `plait proxy`; unit.py: Caddy as a service of systemd
+"""

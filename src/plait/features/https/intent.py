@@ -1,0 +1,171 @@
+"""The HTTP routes of a project.
+
+Rule 1: a host name is claimed in the commit that creates its route, so only one project can have it.
+Rule 2: labels never change a route, and nothing else changes a route while containers declare it.
+"""
+
+from collections.abc import Collection, Sequence
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from plait.features.https.model import ABILITY, HttpRoute, host_name, port_of
+from plait.features.https.records import ROUTE, hostname_claim
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    plan_change,
+    plan_creation,
+    plan_deletion,
+)
+from plait.intent.errors import Full, InUse, Taken, counted
+from plait.intent.lookup import listing, names
+from plait.intent.lookup.known_hosts import refuse_older_agents
+from plait.intent.lookup.uses import uses_of
+from plait.intent.objects import NamedObjects, given
+from plait.model.codec import decode
+from plait.model.entities import Port
+from plait.model.services import Service
+from plait.store import keys
+from plait.store.api import Compare, KeyAt, Revision
+from plait.store.reads import read_item
+
+MAX_ROUTES = 64
+"""The routes of one service, which are deleted in one commit with it."""
+
+
+class HttpRoutes(NamedObjects[HttpRoute]):
+    """The HTTP routes of one project. A route is given by its id, or by any spelling of its host name."""
+
+    kind = HttpRoute
+
+    async def find(self, ref: str) -> tuple[HttpRoute, Revision]:
+        """Return a route and its record's revision. Raises NotFound, Invalid."""
+        return await super().find(host_name(ref) if "." in ref else ref)
+
+    async def list(self) -> list[HttpRoute]:
+        """Return all of the project, by name."""
+        return await listing.things(self.store, HttpRoute, ROUTE.prefix, self.project)
+
+    async def create(self, name: str, *, service: str, port: int | None = None) -> HttpRoute:
+        """Create a route, or take over the same one from labels. Raises NotFound, Taken, Full, Invalid."""
+        return await self._claim(host_name(name), service, port, container=None)
+
+    async def declare(self, name: str, *, service: str, port: int, container: str) -> HttpRoute:
+        """Note that the labels of a container (its port's id) ask for a route. Raises as `create`."""
+        return await self._claim(host_name(name), service, port, container=container)
+
+    async def withdraw(self, container: str, kept: Collection[str]) -> None:
+        """Remove a container (its port's id) from its routes, except those to the services `kept`."""
+
+        async def make(failed: Failed) -> Plan[bool]:
+            for use in (await uses_of(self.store, container)).found:
+                if isinstance(use.thing, HttpRoute) and use.thing.service not in kept:
+                    return Plan(True, [KeyAt(use.key, use.revision)], use.release())
+            return Plan(False)
+
+        while await carry_out(self.store, make, f"routes of port {container}"):
+            pass
+
+    async def set(
+        self,
+        ref: str,
+        *,
+        name: str | UnsetType = UNSET,
+        service: str | UnsetType = UNSET,
+        port: int | UnsetType | None = UNSET,
+    ) -> HttpRoute:
+        """Change the given fields. Raises NotFound, Taken, InUse, Full, Invalid."""
+        fields = given({"name": name if name is UNSET else host_name(name), "port": port})
+
+        async def make(failed: Failed) -> Plan[HttpRoute]:
+            before, revision = await self.find(ref)
+            target, at = await self._resolve(Service, before.service if service is UNSET else service)
+            after = replace(before, service=target.id, **fields)
+            port_of(target, after.port)
+            if after != before:
+                _refuse_declared(before)
+            if after.name != before.name and (other := await self._owner(after.name)):
+                raise await self._taken(after.name, other[0])
+            conditions = () if after.service == before.service else await self._capacity(target, at)
+            return plan_change(before, after, revision, *conditions)
+
+        return await carry_out(self.store, make, f"host name {ref!r}")
+
+    async def delete(self, ref: str) -> HttpRoute:
+        """Remove a route, and free its host name. Raises NotFound, InUse."""
+
+        async def make(failed: Failed) -> Plan[HttpRoute]:
+            route, revision = await self.find(ref)
+            _refuse_declared(route)
+            return plan_deletion(route, revision)
+
+        return await carry_out(self.store, make, f"host name {ref!r}")
+
+    async def _claim(self, name: str, service: str, port: int | None, *, container: str | None) -> HttpRoute:
+        await refuse_older_agents(self.store, ABILITY, "keep HTTP routes")
+
+        async def make(failed: Failed) -> Plan[HttpRoute]:
+            target, at = await self._resolve(Service, service)
+            number, conditions = port_of(target, port), list[Compare]()
+            if container is not None:
+                own, revision = await self._resolve(Port, container)
+                conditions.append(KeyAt(keys.port(own.network, own.id), revision))
+            if (found := await self._owner(name)) is None:
+                route = HttpRoute(
+                    id=names.new_id(),
+                    name=name,
+                    project=self.project,
+                    service=target.id,
+                    port=port,
+                    containers=() if container is None else (container,),
+                    is_declared=container is not None,
+                )
+                return plan_creation(route, *conditions, *await self._capacity(target, at))
+            route, revision = found
+            is_same = route.service == target.id and port_of(target, route.port) == number
+            if not is_same or (container is None and not route.is_declared):
+                raise await self._taken(name, route)
+            if container is None:
+                return plan_change(route, replace(route, port=port, is_declared=False), revision)
+            containers = tuple(sorted({*route.containers, container}))
+            return plan_change(route, replace(route, containers=containers), revision, *conditions)
+
+        return await carry_out(self.store, make, f"host name {name!r}")
+
+    async def _owner(self, name: str) -> tuple[HttpRoute, Revision] | None:
+        """Return the route that has a host name, in any project."""
+        claim = await read_item(self.store, hostname_claim(name))
+        item = None if claim is None else await read_item(self.store, ROUTE.key(claim.value.decode()))
+        return None if item is None else (decode(HttpRoute, item.value), item.revision)
+
+    async def _taken(self, name: str, route: HttpRoute) -> Taken:
+        if route.project != self.project:
+            return Taken(f"host name {name!r} belongs to another project", "choose another name")
+        service = (await self._resolve(Service, route.service))[0]
+        port = "" if route.port is None else f"port {route.port} of "
+        return Taken(
+            f"host name {route.name!r} is routed to {port}service {service.name!r} already",
+            "remove the containers whose labels declare it first"
+            if route.containers
+            else f"change that by 'plait http set {route.name}', or delete it",
+        )
+
+    async def _capacity(self, service: Service, revision: Revision) -> Sequence[Compare]:
+        """Return compares that hold while a service exists, and can take one more route. Raises Full."""
+        uses = await uses_of(self.store, service.id)
+        if len(uses.by(HttpRoute)) >= MAX_ROUTES:
+            raise Full(
+                f"service {service.name!r} has {MAX_ROUTES} host names, which is the limit",
+                "use a second service",
+            )
+        return KeyAt(keys.service(service.id), revision), uses.unchanged
+
+
+def _refuse_declared(route: HttpRoute) -> None:
+    if route.containers:
+        raise InUse(
+            f"the labels of {counted(len(route.containers), 'container')} declare host name {route.name!r}",
+            f"remove these first, which 'plait http show {route.name}' lists",
+        )

@@ -1,0 +1,83 @@
+"""HTTP routes, their host names, and the names by which the proxies are known in the store."""
+
+import re
+from contextlib import suppress
+from typing import ClassVar
+
+from plait.model import checks, host_uplink
+from plait.model.checks import Invalid
+from plait.model.entities import DEFAULT_PROJECT, ProjectObject
+from plait.model.policy import Protocol
+from plait.model.services import Service
+
+ABILITY = "http routes"
+"""An agent without it would delete a container or a service, and leave its routes behind."""
+GROUP = "plait-proxy"
+"""The security group of the proxies' ports in a project. It denies all incoming traffic."""
+PROXY_PROJECT, PROXY_NETWORK = host_uplink.PROJECT, "proxy"
+"""The network in which each proxy has its public port. Its ports are the only list of the proxies."""
+HTTP_PORT, HTTPS_PORT = 80, 443
+MAX_NAME = 63
+"""Characters of a host name, which is also the name of an object."""
+
+_LABEL = r"[a-z0-9]([a-z0-9-]*[a-z0-9])?"
+_HOST_NAME = re.compile(rf"({_LABEL}\.)+(?=[a-z]){_LABEL}")
+"""RFC 1123, section 2.1: the last label begins with a letter, so no address is a host name."""
+
+
+class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
+    """Requests for the host name `name` are sent to a service; `port` None: see `port_of`.
+
+    `containers`: the ids of the ports whose labels declare the route. `is_declared`: labels have created it,
+    and it is deleted with the last of these ports.
+    """
+
+    kind: ClassVar[str] = "http route"
+
+    id: str
+    name: str
+    service: str
+    project: str = DEFAULT_PROJECT
+    port: int | None = None
+    containers: tuple[str, ...] = ()
+    is_declared: bool = False
+
+    def __post_init__(self) -> None:
+        for each in (self.id, self.service, self.project, *self.containers):
+            checks.name(each, "id")
+        checks.name(self.name, "host name")  # So no record has a placeholder or a wildcard for Caddy.
+        checks.in_range(self.port, 1, 65535, "port")
+
+
+def host_name(text: str) -> str:
+    """Return the one spelling of a host name: lower-case ASCII without a final dot. Raises Invalid."""
+    name = text.strip().lower().removeprefix("https://").removesuffix("/").removesuffix(".")
+    shown = f"host name {text[:80]!r}"
+    if name.startswith("*."):
+        raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove: list each name")
+    if not name.isascii():
+        name = _punycode(name, shown)
+    if len(name) > MAX_NAME:
+        raise Invalid(f"{shown} has {len(name)} characters: {MAX_NAME} is the most")
+    if not _HOST_NAME.fullmatch(name):
+        raise Invalid(f"{shown} can't have a certificate: write a DNS name like shop.example.com")
+    return name
+
+
+def _punycode(name: str, shown: str) -> str:
+    """Python has IDNA 2003, which turns some names into others: "straße" into "strasse". Raises Invalid."""
+    with suppress(UnicodeError):
+        encoded = name.encode("idna")
+        if encoded.decode("idna") == name:
+            return encoded.decode()
+    raise Invalid(f"{shown} has no certain ASCII form: write it in Punycode, which begins with xn--")
+
+
+def port_of(service: Service, number: int | None) -> int:
+    """Return a TCP port of a service: `number`, or else its only one, or else 80. Raises Invalid."""
+    numbers = [each.number for each in service.ports if each.protocol is Protocol.TCP]
+    chosen = number or (numbers[0] if len(numbers) == 1 else HTTP_PORT)
+    if chosen not in numbers:
+        remedy = f"choose one of {', '.join(map(str, numbers))}" if numbers else "give it one"
+        raise Invalid(f"service {service.name!r} has no TCP port {chosen} for HTTP: {remedy}")
+    return chosen

@@ -1,0 +1,53 @@
+"""The addresses in the proxy's namespace. Pure.
+
+Networks may have equal addresses, also those of clients or of the CA. So the namespace has none of them:
+Caddy connects to an alias of each service, from a range that no network routes (RFC 1112, section 4).
+"""
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterable
+from ipaddress import ip_network
+
+from plait.model.services import Service
+
+PUBLIC = {4: ip_network("198.19.95.0/28"), 6: ip_network("fd70:6c61:6974:443::/64")}
+"""The subnets of the proxies' public ports, within the ranges of the host uplink."""
+GATEWAY = {version: str(subnet[1]) for version, subnet in PUBLIC.items()}
+PROXIES = tuple(map(str, PUBLIC[4].hosts()))[1:]
+"""Every address that a proxy can have."""
+MAX_PROXIES = len(PROXIES)
+
+ALIASES = {4: ip_network("240.0.0.0/5"), 6: ip_network("fd70:6c61:6974:80::/101")}
+SOURCE = {4: "248.0.0.1", 6: "fd70:6c61:6974:81::1"}
+"""Caddy's own address in connections to aliases."""
+
+
+def address_of(service: Service) -> str:
+    """Return the address of a service that the proxy uses: that of IPv4, if it has both."""
+    return min(service.ips, key=lambda each: ":" in each)
+
+
+def aliases(services: Iterable[Service]) -> dict[str, str]:
+    """Return an alias for each service, by its id.
+
+    An alias follows from the service's network and name, so neither a restart of the agent nor a recreated
+    service changes Caddy's configuration. If two services collide, both move: neither inherits the other's.
+    """
+    found: dict[str, str] = {}
+    pending, contested, attempt = {each.id: each for each in services}, set[str](), 0
+    while pending:
+        proposed = {id: _alias(each, attempt) for id, each in pending.items()}
+        contested |= {alias for alias, count in Counter(proposed.values()).items() if count > 1}
+        taken = contested.union(found.values())
+        found |= {id: alias for id, alias in proposed.items() if alias not in taken}
+        pending, attempt = {id: each for id, each in pending.items() if id not in found}, attempt + 1
+    return found
+
+
+def _alias(service: Service, attempt: int) -> str:
+    # The id separates two records with one name, which only a damaged store has.
+    text = f"{service.network} {service.name}" if attempt == 0 else f"{service.id} {attempt}"
+    prefix = ALIASES[6 if ":" in address_of(service) else 4]
+    number = int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest())
+    return str(prefix[1 + number % (prefix.num_addresses - 1)])

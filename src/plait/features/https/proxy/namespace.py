@@ -1,0 +1,138 @@
+"""The links, routes and translations in the proxy's namespace.
+
+    leaving    SOURCE --> alias          becomes   the proxy's port --> the service, on its network's link
+    arriving   the service --> the port  becomes   alias --> SOURCE
+
+Rule 1: the translation has no state, so it is the same after any restart, and equal addresses can't be mixed.
+Rule 2: nothing but a service's answers arrives from a network, and the namespace forwards nothing.
+Source: nft(8), "payload statement".
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
+from plait.model.host_uplink import version_of
+from plait.net import namespaces, nftables
+from plait.net.host_uplink import link
+from plait.net.links import End
+
+PUBLIC_INTERFACE = "public"
+_IP = {4: "ip", 6: "ip6"}
+_SETTINGS = {
+    # A new namespace inherits the host's forwarding.
+    "ipv4/ip_forward": "0",
+    "ipv6/conf/all/forwarding": "0",
+    "ipv6/conf/default/accept_ra": "0",
+    "ipv6/conf/default/accept_dad": "0",
+    "ipv4/ip_local_port_range": "10000 65535",
+    "ipv4/ip_unprivileged_port_start": "0",
+    "ipv4/tcp_tw_reuse": "1",
+    # At a reload Caddy closes its listening sockets, which would reset the connections in their queues.
+    "ipv4/tcp_migrate_req": "1",
+}
+
+
+class Upstream(NamedTuple):
+    """A service behind its alias: its address and MAC, and the proxy's interface and address towards it."""
+
+    alias: str
+    address: str
+    mac: str
+    interface: str
+    source: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wiring:
+    """The desired state. `ends`: the settings of each interface. `peers`: the other proxies' addresses."""
+
+    ends: Mapping[str, End]
+    upstreams: tuple[Upstream, ...] = ()
+    peers: tuple[str, ...] = ()
+
+    def ruleset(self) -> str:
+        """Return the script that replaces the namespace's table of nftables."""
+        leaving, arriving = [], ['iifname "lo" accept']
+        for version, ip in _IP.items():
+            arriving.append(f'iifname "{PUBLIC_INTERFACE}" {ip} saddr {ALIASES[version]} drop')
+            if own := [each for each in self.upstreams if version_of(each.alias) == version]:
+                sources = ", ".join(f"{each.alias} : {each.source}" for each in own)
+                targets = ", ".join(f"{each.alias} : {each.address}" for each in own)
+                aliases = ", ".join(f'"{each.interface}" . {each.address} : {each.alias}' for each in own)
+                leaving.append(
+                    f"{ip} saddr set {ip} daddr map {{ {sources} }} "
+                    f"{ip} daddr set {ip} daddr map {{ {targets} }} accept"
+                )
+                arriving.append(
+                    f"tcp flags & (syn | ack) != syn {ip} saddr set iifname . {ip} saddr map {{ {aliases} }} "
+                    f"{ip} daddr set {SOURCE[version]} accept"
+                )
+        leaving.insert(0, f'oifname {{ "lo", "{PUBLIC_INTERFACE}" }} accept')
+        arriving.append(f'iifname "{PUBLIC_INTERFACE}" accept')
+        return nftables.script(
+            "inet plait-proxy",
+            _chain("leaving", "postrouting", leaving),
+            _chain("arriving", "prerouting", arriving),
+        )
+
+    def routes(self) -> dict[str, str]:
+        """Return the arguments of the route to each alias and peer. Without one, connections fail at once."""
+        found = dict.fromkeys(self.peers, f"dev {PUBLIC_INTERFACE}")
+        for each in self.upstreams:
+            found[each.alias] = f"dev {each.interface} src {SOURCE[version_of(each.alias)]}"
+        return found
+
+
+def create(name: str) -> None:
+    """Create the namespace, closed to all networks, unless it exists. Raises NamespaceUnusable, OSError."""
+    if not namespaces.exists(name):
+        namespaces.make(name)
+        namespaces.inside(name, lambda: _apply(Wiring(ends={})))
+
+
+def apply(name: str, wiring: Wiring) -> None:
+    """Bring the namespace to the desired state; connections go on. Raises NamespaceUnusable, OSError."""
+    namespaces.inside(name, lambda: _apply(wiring))
+
+
+def _apply(wiring: Wiring) -> None:
+    for setting, value in _SETTINGS.items():
+        if (path := link.SYSCTL / setting).exists():
+            path.write_text(value)
+    namespaces.run("nft", "--file", "-", lines=wiring.ruleset())
+    namespaces.batch(*_links(wiring), *_routes(wiring))
+
+
+def _links(wiring: Wiring) -> Iterator[str]:
+    yield "link set lo up"
+    for version in link.versions():
+        yield f"address replace {SOURCE[version]} dev lo scope host"
+        yield f"route replace unreachable {ALIASES[version]}"
+    yield f"route replace unreachable {PUBLIC[4]}"
+    macs = {each["ifname"]: each["address"] for each in link.ip("link") if "address" in each}
+    for interface, end in wiring.ends.items():
+        # Setting a MAC, even the same one, would flush the neighbours.
+        mac = "" if macs.get(interface) == end.mac else f"address {end.mac}"
+        mtu = "" if end.mtu_bytes is None else f"mtu {end.mtu_bytes}"
+        yield f"link set {interface} {mac} {mtu} up"
+    for each in wiring.ends[PUBLIC_INTERFACE].addresses if wiring.ends else ():
+        address = each.partition("/")[0]
+        yield f"address replace {address} dev {PUBLIC_INTERFACE}"
+        yield f"route replace default via {GATEWAY[version_of(address)]} dev {PUBLIC_INTERFACE} onlink"
+
+
+def _routes(wiring: Wiring) -> Iterator[str]:
+    wanted = wiring.routes()
+    for version in link.versions():
+        present = link.ip(f"-{version}", "route", "show", "protocol", "static")
+        yield from (f"route del {route['dst']}" for route in present if route["dst"] not in wanted)
+    # The kernel looks the neighbour up after the translation, and could not ask for it without an address.
+    for each in wiring.upstreams:
+        yield f"neighbour replace {each.address} lladdr {each.mac} dev {each.interface} nud permanent"
+    yield from (f"route replace {address} {way} protocol static" for address, way in wanted.items())
+
+
+def _chain(name: str, hook: str, rules: list[str]) -> str:
+    return f"chain {name} {{ type filter hook {hook} priority raw; policy drop; {'; '.join(rules)}; }}"

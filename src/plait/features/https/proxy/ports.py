@@ -1,0 +1,124 @@
+"""The proxy's ports: its public one, and one in each network that has a service with a host name.
+
+Methods raise IntentError, Invalid, StoreError, LinkUnusable, OSError.
+"""
+
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+
+from plait.agent.frontend import Site
+from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, PROXY_NETWORK, PROXY_PROJECT
+from plait.features.https.proxy.addresses import MAX_PROXIES, PUBLIC
+from plait.features.https.proxy.namespace import PUBLIC_INTERFACE
+from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
+from plait.frontends.engines.provisioning import give_up
+from plait.frontends.engines.serving import shortened
+from plait.frontends.publishing import publish_here
+from plait.intent import IntentError, NotFound, PortSpec, Taken, egress
+from plait.intent.errors import Full
+from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.physical_networks import find_host_uplink
+from plait.intent.lookup.uses import uses_of
+from plait.model import checks
+from plait.model.entities import Network
+from plait.net import links
+from plait.net.host_uplink.link import versions
+from plait.net.threads import to_its_end
+
+_KEYS = "proxy/"
+_LAST_ADDRESSES = 32
+
+
+def interface_in(network: str) -> str:
+    """Return the proxy's interface in a network (an id)."""
+    return f"net-{network}"
+
+
+class ProxyPorts:
+    """The attachments of the proxy's namespace. `known`: by interface, those that need no look-up."""
+
+    def __init__(self, site: Site, attachments: Attachments, namespace: str) -> None:
+        self._site = site
+        self._attachments = attachments
+        self._namespace = namespace
+        self.known: dict[str, Attached] = {}
+
+    async def public(self) -> Attached:
+        """Return the public port once it is up, and has the host's ports 80 and 443."""
+        if (uplink := await find_host_uplink(self._site.store)) is None:
+            raise IntentError("the proxy needs the host uplink", "run 'plait host-uplink enable'")
+        if (attached := await self._existing(PUBLIC_INTERFACE)) is None:
+            attached = self.known[PUBLIC_INTERFACE] = await self._create_public(uplink)
+        published = {each.number for each in (await uses_of(self._site.store, attached.port.id)).publications}
+        missing = [PortNumber(each) for each in (HTTP_PORT, HTTPS_PORT) if each not in published]
+        await publish_here(self._site, attached.port, missing, uplink.id)
+        return attached
+
+    async def in_network(self, project: str, id: str) -> Attached:
+        """Return the port in a network. It may not be up yet: a port that stays down shows in the status."""
+        interface = interface_in(id)
+        if (attached := await self._existing(interface)) is not None:
+            return attached
+        intent = self._site.intent(project)
+        with suppress(Taken):
+            await intent.groups.create(GROUP, isolated=True)
+        network = await intent.networks.get(id)
+        prefixes = [checks.prefix(each.prefix) for each in await intent.subnets.list(id)]
+        # Containers keep the low addresses: those that they had before a restart, or that `--ip` will name.
+        last = (each[-n] for each in prefixes for n in range(2, min(_LAST_ADDRESSES, each.num_addresses)))
+        spec = PortSpec(
+            name=shortened(f"proxy-{self._site.config.host}-{network.name}"),
+            network=id,
+            groups=(GROUP,),
+            preferred=tuple(map(str, last)),
+            is_auxiliary=True,
+        )
+        await self._attachments.begin(_KEYS + interface, self._spec(interface, project, spec))
+        if (attached := await self._existing(interface)) is None:
+            raise NotFound(f"port {spec.name!r} was deleted at once", "wait for the agent to create it again")
+        return attached
+
+    async def keep_only(self, interfaces: Collection[str]) -> None:
+        """Remove all other ports."""
+        for key in await self._attachments.keys(_KEYS):
+            if (interface := key.removeprefix(_KEYS)) not in interfaces:
+                self.known.pop(interface, None)
+                await self._attachments.detach(key)
+
+    async def remove(self) -> None:
+        """Remove all ports, and with the last proxy also the public network."""
+        await self.keep_only(())
+        intent = self._site.intent(PROXY_PROJECT)
+        with suppress(NotFound):
+            await give_up(intent, (await intent.networks.get(PROXY_NETWORK)).id)
+
+    async def _existing(self, interface: str) -> Attached | None:
+        if interface not in self.known:
+            is_linked = await to_its_end(partial(links.exists, interface, self._namespace))
+            if not is_linked or (attached := await self._attachments.get(_KEYS + interface)) is None:
+                return None
+            self.known[interface] = attached
+        return self.known[interface]
+
+    async def _create_public(self, uplink: Network) -> Attached:
+        intent, key = self._site.intent(PROXY_PROJECT), _KEYS + PUBLIC_INTERFACE
+        with suppress(Taken):
+            await intent.networks.create(PROXY_NETWORK, subnets=[str(each) for each in PUBLIC.values()])
+        network = await intent.networks.get(PROXY_NETWORK)
+        await egress.connect(intent, network, router=None, external=uplink.id)
+        subnets = [each for each in await intent.subnets.list(network.id) if each.version in versions()]
+        spec = PortSpec(
+            name=shortened(f"proxy-{self._site.config.host}"),
+            network=network.id,
+            subnets=tuple(each.id for each in subnets),
+        )
+        try:
+            port = await self._attachments.begin(key, self._spec(PUBLIC_INTERFACE, PROXY_PROJECT, spec))
+        except Full:
+            raise Full(f"{MAX_PROXIES} hosts have a proxy, which is the limit", "remove one") from None
+        return await self._attachments.finish(key, port)
+
+    def _spec(self, interface: str, project: str, port: PortSpec) -> AttachmentSpec:
+        link = Veth(interface=interface, namespace=self._namespace)
+        return AttachmentSpec(port=port, project=project, link=link)

@@ -1,0 +1,53 @@
+"""The records of HTTP routes in the store. Only hosts with a proxy follow them.
+
+http-route/<r>/info      a route
+alloc/hostname/<name>    the claim of its host name, which is the same key in all projects
+"""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from plait.features.https.model import HttpRoute
+from plait.intent.commit.transactions import gone, updated
+from plait.intent.lookup.names import network_of_port
+from plait.store import keys
+from plait.store.api import Revision, Write
+from plait.store.kinds import BUNDLED, INTENT, RecordKind, records_of
+from plait.store.relations import Derived
+
+_WORD = "http-route"
+hostname_claim = keys.KeyPattern[str]("alloc/hostname/{name}")
+
+
+def _derived(route: HttpRoute) -> Derived:
+    """Its host name, and its uses of its service and of its containers' ports."""
+    yield hostname_claim(route.name), route.id
+    yield from ((keys.used(each, _WORD, route.id), route.id) for each in (route.service, *route.containers))
+
+
+def _needs(route: HttpRoute) -> Iterator[str]:
+    yield keys.service(route.service)
+    yield from (keys.port(network_of_port(each) or "", each) for each in route.containers)
+
+
+def _release(route: HttpRoute, deleted: str, revision: Revision) -> Sequence[Write]:
+    """A route is deleted with its service, and a declared one also with its last container."""
+    others = tuple(each for each in route.containers if each != deleted)
+    if deleted == route.service or (route.is_declared and not others):
+        return gone(records_of(route))
+    return updated(route, replace(route, containers=others), revision)[1]
+
+
+ROUTE = RecordKind(
+    keys.ROOT + "http-route/{id}/info",
+    INTENT | BUNDLED,
+    HttpRoute,
+    names=_WORD,
+    command="http",
+    derived=_derived,
+    needs=_needs,
+    used_as=_WORD,
+    release=_release,
+)
+KINDS = (ROUTE,)

@@ -1,0 +1,82 @@
+"""The problems of HTTP routes that the store shows. Each proxy's agent reports Caddy and its certificates."""
+
+from collections.abc import Sequence
+
+from plait.diagnose.extension import ObjectOverview
+from plait.features.https.model import GROUP, PROXY_NETWORK, PROXY_PROJECT, HttpRoute, port_of
+from plait.features.https.records import ROUTE
+from plait.intent.errors import IntentError
+from plait.intent.lookup import names
+from plait.model.checks import Invalid
+from plait.model.entities import DEFAULT_PROJECT, Network, Port
+from plait.model.policy import Group, Protocol
+from plait.model.services import Backend, Service
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.reads import read_all, read_item, readable
+
+
+async def proxies(store: Store) -> list[Port]:
+    """Return the public ports of all proxies, by host."""
+    claim = await read_item(store, names.name_key(Network, PROXY_PROJECT, PROXY_NETWORK))
+    found = {} if claim is None else (await store.snapshot(keys.port.prefix(claim.value.decode()))).items
+    return sorted(readable(Port, found), key=lambda each: each.host or "")
+
+
+async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
+    """Return all routes, by project and name."""
+    routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
+    if not routes:
+        return ()
+    has_proxy = bool(await proxies(store))
+    records = await read_all(store, {keys.service(each.service) for each in routes})
+    services = {each.id: each for each in readable(Service, records)}
+    filtered = await _filtered(store, list(services))
+    found = []
+    for route in sorted(routes, key=lambda each: (each.project, each.name)):
+        if (service := services.get(route.service)) is None:
+            continue  # It was deleted with the route after that was read.
+        try:
+            number = port_of(service, route.port)
+        except Invalid as error:
+            problem = str(error)
+        else:
+            problem = await _denial(store, service, number) if service.id in filtered else ""
+        if not has_proxy:
+            problem = "no proxy serves it: run 'plait proxy setup' on the hosts that its DNS records name"
+        condition, problems = ("failing", (problem,)) if problem else ("ok", ())
+        found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
+    return tuple(found)
+
+
+async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
+    """Return those of some services (ids) that have a backend in a security group."""
+    snapshots = await store.snapshots([keys.backend.prefix(id) for id in services])
+    backends = [each for found in snapshots for each in readable(Backend, found.items)]
+    ports = readable(Port, await read_all(store, {keys.port(each.network, each.port) for each in backends}))
+    in_groups = {each.id for each in ports if each.groups}
+    return {each.service for each in backends if each.port in in_groups}
+
+
+async def _denial(store: Store, service: Service, number: int) -> str:
+    """Return why a proxy's requests don't reach a backend that is up; "" if they do."""
+    from plait.diagnose.why import Question, why  # It is large, and few calls of `plait status` need it.
+
+    claim = await read_item(store, names.name_key(Group, service.project, GROUP))
+    members = {} if claim is None else (await store.snapshot(keys.member.prefix(claim.value.decode()))).items
+    for key, name in members.items():
+        if names.network_of_port(port := key.rpartition("/")[2]) != service.network:
+            continue
+        question = Question(protocol=Protocol.TCP, number=number)
+        try:
+            verdict = await why(store, service.project, port, service.id, question)
+        except IntentError:
+            continue  # An end was deleted meanwhile.
+        for choice in verdict.served.choices if verdict.served and not verdict.down else ():
+            if choice.reason:
+                project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
+                return (
+                    f"the proxy can't reach {choice.state.name} ({choice.reason}): allow group {GROUP} by a "
+                    f"rule, and see 'plait why {name.value.decode()} {service.name} --port {number}{project}'"
+                )
+    return ""

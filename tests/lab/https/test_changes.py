@@ -1,0 +1,118 @@
+"""Requests and WebSockets while backends and host names come and go."""
+
+import json
+import socket
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+from tests.lab.docker.containers import start, taking
+from tests.lab.docker.test_rolling_updates import CHECKED, SERVER
+from tests.lab.host_uplink.conftest import plait
+from tests.lab.https.stage import Stage
+from tests.support.daemons.caddy import Answer
+
+from plait.features.https.proxy.caddy_config import STREAMS_OUTLIVE_RELOAD
+from plait.lab.image import PAGE
+from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+UPDATES = 20
+POSTED = "/cgi-bin/order"
+WITH_CGI = (
+    f"busybox mkdir /cgi-bin; echo '#!/bin/sh\necho; cat /index.html' >{POSTED}; busybox chmod +x {POSTED}"
+)
+
+
+@contextmanager
+def requests(stage: Stage, name: str) -> Iterator[Counter[Answer]]:
+    """Count the answers to GET at one proxy, and at the other to POST, which no proxy may repeat."""
+    answers, is_done = Counter[Answer](), threading.Event()
+
+    def ask(address: str, path: str, body: bytes | None) -> list[Answer]:
+        return [stage.browser.request(name, address, path, body=body) for _ in iter(is_due, False)]
+
+    def is_due() -> bool:
+        return not is_done.wait(0.05)
+
+    for address in (stage.h1, stage.h2):
+        stage.browser.soon(name, address)
+    with ThreadPoolExecutor() as pool:
+        asking = pool.submit(ask, stage.h1, "/", None), pool.submit(ask, stage.h2, POSTED, b"")
+        try:
+            yield answers
+        finally:
+            is_done.set()
+    answers.update(each for client in asking for each in client.result())
+    print(answers)
+
+
+def test_rolling_updates_lose_no_request_and_reload_no_proxy(stage: Stage) -> None:
+    name, web, hosts = stage.name(), stage.network(hosts=("h1", "h2")), list(stage.engines.values())
+
+    def release(number: int) -> None:
+        engine, options = hosts[number % 2], (*CHECKED, "--stop-signal=TERM", f"--label=plait.http={name}")
+        start(engine, web, f"v{number}", *options, command=("sh", "-c", f"{WITH_CGI}; {SERVER}"))
+        wait_until(
+            lambda: f"v{number}" in taking(stage.lab, name.replace(".", "_")), "the release is healthy"
+        )
+
+    release(0)
+    with requests(stage, name) as answers:
+        before = [each.reloads() for each in stage.proxies.values()]
+        for number in range(UPDATES):
+            release(number + 1)
+            hosts[number % 2].docker("stop", f"v{number}")
+    assert answers.keys() == {Answer(200, PAGE.decode())}
+    assert answers.total() > UPDATES
+    assert [each.reloads() for each in stage.proxies.values()] == before
+
+
+def websocket(stage: Stage, name: str) -> socket.socket:
+    opened = stage.browser.connect(name, stage.h1)
+    opened.sendall(
+        f"GET / HTTP/1.1\r\nHost: {name}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n".encode()
+    )
+    assert opened.recv(1024).startswith(b"HTTP/1.1 101")
+    return opened
+
+
+def echoes(opened: socket.socket) -> bool:
+    opened.sendall(b"ping")
+    return opened.recv(1024) == b"ping"
+
+
+def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: Stage) -> None:
+    name, other, web = stage.name(), stage.name(), stage.network()
+    labels = "plait.service=shop:80", f"plait.http={name}"
+    stage.run(web, "old", *labels, port=None)
+    stage.run(stage.network(), "neighbour", f"plait.http={other}")
+
+    def server() -> str:
+        return str(json.loads(stage.browser.soon(name, stage.h1))["server"])
+
+    with stage.application("old"):
+        assert server() == "old"
+        stage.wait_until_well()
+        with websocket(stage, name) as opened:
+            stage.run(web, "new", *labels, port=None)
+            with stage.application("new"):
+                plait(lab.host("h1"), "backend", "drain", "shop", "old")
+                wait_until(lambda: {server() for _ in range(20)} == {"new"}, "only the new one gets requests")
+            assert echoes(opened)
+
+            # A neighbour's restart deletes its route and its service, and creates both again.
+            stage.engines["h2"].docker("stop", "neighbour")
+            wait_until(lambda: stage.browser.request(other, stage.h1).status == 502, "the neighbour is gone")
+            stage.engines["h2"].docker("start", "neighbour")
+            stage.browser.soon(other, stage.h1)
+            assert echoes(opened)
+
+            stage.run(web, "third", f"plait.http={(third := stage.name())}")
+            stage.browser.soon(third, stage.h1)
+            saved = (stage.proxies["h1"].folder / "caddy/autosave.json").read_text()
+            assert STREAMS_OUTLIVE_RELOAD not in saved or echoes(opened)

@@ -1,0 +1,100 @@
+"""Host names, the label, `plait http`, files, and the pure parts of the proxy."""
+
+import asyncio
+import re
+
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from plait.features.https import label
+from plait.features.https.model import HttpRoute, host_name
+from plait.features.https.proxy.caddy_config import Target
+from plait.features.https.proxy.reloads import LINGERS_S, ORDER_TAKES_S, Reloads
+from plait.intent import Intent, Taken
+from plait.intent.services.service_spec import ServiceSpec, parse_port
+from plait.model.checks import Invalid
+from plait.model.codec import decode
+from plait.store.memory import MemoryStore
+
+NAME = "shop.example.com"
+
+
+@pytest.mark.parametrize("text", [NAME, " Shop.Example.COM. ", f"https://{NAME}/"])
+def test_a_host_name_has_one_spelling(text: str) -> None:
+    assert host_name(text) == NAME
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["", "shop", "*.example.com", "192.0.2.1", "a..com", "a_b.com", "{env.X}.com", "straße.de", "a.com.."],
+)
+def test_other_texts_are_no_host_names(text: str) -> None:
+    with pytest.raises(Invalid, match="host name"):
+        host_name(text)
+
+
+@seed(1)
+@given(st.text() | st.text('aü1.-:, {}*"\n'))
+def test_a_label_yields_only_plain_names_or_is_refused(text: str) -> None:
+    try:
+        found = label.parse(text)
+    except Invalid:
+        return
+    assert all(re.fullmatch(r"[a-z0-9.-]+", each) and host_name(each) == each for each in found)
+
+
+def test_a_stored_placeholder_is_refused() -> None:
+    with pytest.raises(Invalid):
+        decode(HttpRoute, b'{"id":"a","service":"b","name":"{env.HOME}.example.com"}')
+
+
+def test_the_port_is_the_only_exposed_one_or_80() -> None:
+    assert [label.container_port(NAME, each) for each in ((), (3000,), (80, 443))] == [80, 3000, 80]
+    with pytest.raises(Invalid, match=f"{NAME}:3000"):
+        label.container_port(NAME, (3000, 9000))
+
+
+def test_only_one_of_the_projects_that_race_for_a_name_gets_it() -> None:
+    async def race() -> list[object]:
+        store = MemoryStore()
+        intents = [Intent(store, project=f"p{number}") for number in range(3)]
+        for each in intents:
+            await each.networks.create("web", subnets=["10.0.0.0/24"])
+            await each.services.create(ServiceSpec(name="shop", network="web", ports=(parse_port("80"),)))
+        claims = (
+            each.http_routes.create(name, service="shop")
+            for each, name in zip(intents, (NAME, NAME.upper(), f"{NAME}."), strict=True)
+        )
+        return list(await asyncio.gather(*claims, return_exceptions=True))
+
+    assert sorted(type(each).__name__ for each in asyncio.run(race())) == ["HttpRoute", *[Taken.__name__] * 2]
+
+
+def test_commands_and_files_change_a_route_and_its_service_takes_it_along(plait, refused, tmp_path) -> None:
+    plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24")
+    plait.ok("service", "create", "shop", "--network", "web", "--port", "81", "--port", "82")
+    refused("http", "create", NAME, "--service", "shop", says="choose one of 81, 82")
+    plait.ok("http", "create", NAME.upper(), "--service", "shop", "--port", "81")
+    (file := tmp_path / "net.yaml").write_text(plait.ok("export").out)
+    plait.ok("http", "set", f"{NAME}.", "--name", "other.example.com", "--port", "82")
+    plait.ok("apply", "-f", str(file), "--prune")
+    assert [(each["name"], each["port"]) for each in plait.ok("http", "list", "-o", "json").json] == [
+        (NAME, 81)
+    ]
+    refused("service", "delete", "shop", says=NAME)
+    plait.ok("service", "delete", "shop", "--force")
+    assert plait.audit() == []
+    assert not any("http-route" in key or "hostname" in key for key in plait.stored())
+
+
+def test_a_reload_waits_only_for_changes_that_close_nothing() -> None:
+    one, two = {"a.test": Target("240.0.0.1", 80)}, {"b.test": Target("240.0.0.2", 80)}
+    reloads = Reloads()
+    reloads.loaded(one, 0)
+    assert reloads.sites(one | two, {"a.test"}, 1) == one
+    assert reloads.sites(one | two, {"a.test"}, ORDER_TAKES_S) == one | two
+    same_service = {"b.test": one["a.test"]}
+    assert reloads.sites(same_service, {"a.test"}, 1) == same_service
+    assert reloads.sites({}, set(), 2) == one
+    assert reloads.sites({}, set(), 2 + LINGERS_S) == {}
