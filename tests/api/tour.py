@@ -131,6 +131,7 @@ USE = (
     Step("who", "web", {}, '"port":"web"'),
     Step("events", "", {}, '"web"'),
     Step("host-uplink show", "", {}, '"enabled"'),
+    Step("suggest", fields={"traffic": [{"project": "default", "began": 0, "ended": 1}]}),
     Step("export", "", {}, "10.0.0.0/24"),
     Step("diff", "", {"files": [FILE]}, "filed"),
     Step("apply", "", {"files": [FILE]}, "filed"),

@@ -250,7 +250,8 @@ def _like(probe: LiveProbe) -> Iterator[Fields]:
 # -- counting and sampling
 
 
-def _meter(of: Observation, lane: Lane) -> Meter:
+def lane_meter(of: Observation, lane: Lane) -> Meter:
+    """Return the meter that limits the samples of one kind."""
     return packets_per_s(_FIRST_METER + of.number * _METERS_EACH + lane, _PACKETS_PER_S[lane])
 
 
@@ -261,13 +262,13 @@ def _to_agent(of: Observation, lane: Lane, meter: Meter) -> bytes:
 def _sampling(
     of: Observation, lane: Lane, priority: int, matches: Iterable[Fields]
 ) -> Iterator[Flow | Meter]:
-    yield (meter := _meter(of, lane))
+    yield (meter := lane_meter(of, lane))
     yield from (_flow(of, Table.SAMPLE, priority, each, _to_agent(of, lane, meter)) for each in matches)
 
 
 def _drops(observed: Observed) -> Iterator[Flow | Meter]:
     of = observed.observation
-    yield (shared := _meter(of, Lane.DROP))
+    yield (shared := lane_meter(of, Lane.DROP))
     for index, cause in enumerate(observed.counted):
         yield (own := counter(of, index))
         high, low = divmod(number_of(cause), 1 << 32)

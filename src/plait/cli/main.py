@@ -4,7 +4,8 @@
 1    refused or failed; `plait why` finds that it would not pass
 2    wrong usage
 3    `plait status`, `doctor`, `audit` or `connectivity-test` sees a fault; `plait diff` finds a difference
-4    `plait trace` finds that the packet, or its answer, would not arrive
+4    `plait trace` finds that the packet, or its answer, would not arrive; `plait diff`, that a recorded
+     connection would be cut, or that an expectation fails
 130  interrupted, by SIGINT (Ctrl-C), SIGTERM or SIGHUP
 """
 

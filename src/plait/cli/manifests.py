@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 import click
 
@@ -14,7 +14,7 @@ from plait.intent import Intent
 from plait.manifest import applying
 from plait.manifest.applying import Applier, Unapproved
 from plait.manifest.kinds.objects import ObjectKey
-from plait.manifest.plan.changes import Report, is_destructive, key_of
+from plait.manifest.plan.changes import Expectation, Report, is_destructive, key_of
 from plait.manifest.text.writing import schema as json_schema
 from plait.operations.project import manifests
 from plait.operations.project.manifests import Texts
@@ -25,6 +25,7 @@ class Validation(TypedDict):
 
     objects: int
     warnings: list[str]
+    expectations: NotRequired[list[Expectation]]
 
 
 class Interrupted(click.ClickException):
@@ -71,14 +72,18 @@ apply = _Apply(manifests.apply)
 @local_command("plait validate -f net.yaml", "plait validate -f networks/")
 @manifests.files_option
 def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts]) -> None:
-    """Check files for 'plait apply' as a whole project, without a store."""
+    """Check files for 'plait apply' as a whole project, with their expectations, without a store."""
     with session.progress():
         statements = manifests.statements_of(session, (*files, *more_files), prune=False)
     report = session.wait(applying.validate(statements, session.project))
     result = Validation(objects=len(report["changes"]), warnings=report["warnings"])
-    session.printer.answer(
-        result, [*manifests.warnings(report), f"the files are valid: {result['objects']} objects"]
-    )
+    if "expectations" in report:
+        result["expectations"] = report["expectations"]
+    lines = [*manifests.warnings(report), *manifests.expectations(report)]
+    if any(each["failure"] for each in report.get("expectations", ())):
+        session.printer.answer(result, lines)
+        raise click.ClickException("the files do not meet their expectations: correct one or the other")
+    session.printer.answer(result, [*lines, f"the files are valid: {result['objects']} objects"])
 
 
 @local_command("plait schema > plait.schema.json")

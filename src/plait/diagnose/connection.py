@@ -11,16 +11,17 @@ the receiver's rules are checked (`ConnectionCheck.arrive`).
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
+from itertools import product
 
 import msgspec
 
 from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, leave, leave_directly
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
-from plait.model.policy import Direction, Protocol
+from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router
 from plait.model.topology import Topology
-from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge
+from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
 from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, way
 
 
@@ -87,6 +88,9 @@ class ConnectionCheck:
         for entry in stored.entries:
             prefixes.setdefault(entry.group, []).append(entry.prefix)
         self._prefixes = {group: frozenset(entries) for group, entries in prefixes.items()}
+        self._rules: dict[str, list[Rule]] = {}
+        for rule in stored.rules.values():
+            self._rules.setdefault(rule.group, []).append(rule)
         remote = (rule.remote_group for rule in stored.rules.values() if rule.remote_group is not None)
         self._names = {
             **{id: stored.name_of("group", id) for id in {*stored.groups, *remote}},
@@ -117,6 +121,24 @@ class ConnectionCheck:
         judgement = self._judge(port, Direction.INGRESS, attempt, is_outside=True)
         reason = self._unready.get(port.id) or self.denied(judgement)
         return Arrival(port, judgement, reason or self._unanswered(port, Direction.INGRESS, attempt))
+
+    def denial(self, sender: Port | None, receiver: Port | None, attempt: Attempt) -> str:
+        """Return why security groups deny a connection, on whichever path; "" if they allow it.
+
+        None is an end outside. The ports need not be among those that were read.
+        """
+        if sender is not None and attempt.domain is not None:
+            groups, rules = self._policy(sender)
+            if (group := name_refused_by(sender, attempt.domain, groups=groups, rules=rules)) is not None:
+                return f"security group {group.name!r} restricts DNS, and no rule allows this name"
+        ends = ((sender, Direction.EGRESS, receiver), (receiver, Direction.INGRESS, sender))
+        for is_answer, (port, direction, peer) in product((False, True), ends):
+            if port is None:
+                continue
+            judgement = self._judge(port, direction, attempt, is_answer=is_answer, is_outside=True, peer=peer)
+            if reason := self.denied(judgement):
+                return f"its answer does not come back: {reason}" if is_answer else reason
+        return ""
 
     def onward(self, sender: Port, hop: FirstHop, network: str, target: str) -> PacketPath:
         """Return the path from a service to its backend in `network`, after the first hop to the service."""
@@ -273,14 +295,18 @@ class ConnectionCheck:
         *,
         is_answer: bool = False,
         is_outside: bool = False,
+        peer: Port | None = None,
     ) -> Judgement:
-        """`direction` is that of the first packet, and so is `attempt`, also where the answer is judged."""
-        groups = (self._stored.groups.get(id) for id in port.groups)
-        if is_answer and any(group is not None and not group.stateful for group in groups):
+        """`direction` is that of the first packet, and so is `attempt`, also where the answer is judged.
+
+        The other side has the groups of `peer`, and unless it `is_outside` those of its address's holders.
+        """
+        groups, rules = self._policy(port)
+        if is_answer and not all(group.stateful for group in groups):
             direction = Direction.EGRESS if direction is Direction.INGRESS else Direction.INGRESS
             attempt = attempt.answer
         other = attempt.other(direction)
-        members: set[str] = set()
+        members = set(() if peer is None else peer.groups)
         for network in () if is_outside else self._topology.joined(port.network):
             for holder in self._holders.get((network, other), ()):
                 if holder.id not in self._unready:
@@ -289,10 +315,15 @@ class ConnectionCheck:
             port,
             direction,
             attempt,
-            groups=self._stored.groups.values(),
-            rules=self._stored.rules.values(),
+            groups=groups,
+            rules=rules,
             sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names),
         )
+
+    def _policy(self, port: Port) -> tuple[list[Group], list[Rule]]:
+        """Return the security groups of a port, and their rules."""
+        groups = [self._stored.groups[id] for id in port.groups if id in self._stored.groups]
+        return groups, [rule for id in port.groups for rule in self._rules.get(id, ())]
 
     def denied(self, judgement: Judgement) -> str:
         """Return which rule or default denies it, in words; "" when it is allowed."""

@@ -195,7 +195,11 @@ FEATURES = (
             ),
         ),
     ),
-    Feature("suggest", ()),
+    Feature(
+        "suggest",
+        (API,),
+        (Command("suggest", "Write rules for the traffic that is seen.", _SECURITY, before="connect"),),
+    ),
     Feature(
         "metrics",
         (PARTS,),

@@ -9,7 +9,7 @@ from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
 from plait.intent.policy.groups import isolated_among
 from plait.intent.policy.labels import labels, other_side_text, ports_text
-from plait.model import spelling
+from plait.model import checks, spelling
 from plait.model.policy import Action, AddressGroup, Group, Logged, Rule
 
 
@@ -27,6 +27,16 @@ class GroupFields:
         Flag("--isolated", create="Leave out the rule that lets members reach each other."),
         Flag("--isolated/--no-isolated", set="Remove or add the rule that lets members reach each other."),
         stored=None,
+    )
+    containers: tuple[str, ...] = option(
+        (),
+        "Containers that are its members whenever they run: NAME, or PROJECT/SERVICE of Compose.",
+        checks.workload,
+        Flag(
+            "--container NAME",
+            "A container, or PROJECT/SERVICE of Compose, that is a member whenever it runs; repeatable.",
+            clear=("--no-containers", "Name no containers."),
+        ),
     )
     ingress: Action = option(
         Action.DENY,
@@ -78,6 +88,7 @@ class GroupRow(TypedDict):
     id: str
     project: str
     isolated: bool
+    containers: list[str]
     ingress: str
     egress: str
     stateful: bool

@@ -278,7 +278,9 @@ class Netavark(Part):
         labelled = await self._labels.read(container.container_id, namespace)
         groups = (*asked.groups, *labelled.groups)
         served = asked if asked.service or asked.published or asked.of_features else labelled
-        settings = msgspec.structs.replace(served, groups=groups, domains=asked.domains | labelled.domains)
+        domains = asked.domains | labelled.domains
+        workload = labelled.workload or labels.workload_of({}, container.container_name)
+        settings = msgspec.structs.replace(served, groups=groups, domains=domains, workload=workload)
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns
         gateways = {":" in each: each for each in attached.config.gateways}

@@ -3,6 +3,7 @@
 Rule 1: the whole change is rehearsed on a copy of the store, so a file that is refused changes nothing.
 Rule 2: nothing is remembered between two runs, so an interrupted one is finished by repeating it.
 Rule 3: a plan ends at its first pause for the hosts, or when subnets have grown. The rest is planned anew.
+Rule 4: expectations are checked on the end of the rehearsal, before the first commit.
 """
 
 from collections.abc import Callable, Container, Iterator, Sequence
@@ -16,6 +17,7 @@ from plait.intent.policy.barriers import confirming_hosts, wait_for_members
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
 from plait.manifest.kinds.project import StoredProject
+from plait.manifest.plan import expectations
 from plait.manifest.plan.changes import (
     Report,
     SubnetGrowth,
@@ -27,8 +29,10 @@ from plait.manifest.plan.changes import (
 )
 from plait.manifest.plan.commits import MergedCommit, Schedule, commit_all, schedule
 from plait.manifest.plan.desired import DesiredState, Prune, desired
+from plait.manifest.plan.expectations import is_expectation
 from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, orders, regrouping_order
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
+from plait.manifest.plan.verdicts import ProjectJudge
 from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
@@ -47,6 +51,10 @@ class Disturbing(IntentError):
     """A change takes an address from a port on a host, or every order of its commits disturbs others."""
 
 
+class Unexpected(IntentError):
+    """The project would not meet an expectation of the files."""
+
+
 class Unapproved(IntentError):
     """The change in `report` is destructive beyond what the user has approved."""
 
@@ -56,12 +64,29 @@ class Unapproved(IntentError):
 
 
 class ApplyPlan(NamedTuple):
-    """A difference, and the commits that remove it from the store as it was in `snapshot`, up to `pause`."""
+    """A difference, and the commits that remove it from the store as it was in `snapshot`, up to `pause`.
+
+    `before`: the project at that time. `rehearsed`: the commits of the whole change.
+    """
 
     report: Report
+    before: Entities
+    rehearsed: Sequence[MergedCommit] = ()
     commits: Sequence[MergedCommit] = ()
     snapshot: Snapshot = Snapshot(ABSENT, {})
     pause: HostPause | None = None
+
+    def after(self) -> Entities:
+        """Return the project as the whole change leaves it."""
+        return self.before.after(write for each in self.rehearsed for write in each.writes.values())
+
+    def refuse_unexpected(self) -> None:
+        if failed := [each for each in self.report.get("expectations", ()) if each["failure"]]:
+            first, more = failed[0], f" ('plait diff' lists {len(failed) - 1} more)" if failed[1:] else ""
+            raise Unexpected(
+                f"{first['place']}: expected that {first['text']}, but {first['failure']}{more}",
+                "correct the rules or the expectation",
+            )
 
     def refuse_disturbance(self) -> None:
         if lost := self.report["readdressed"]:
@@ -108,7 +133,11 @@ class Applier:
         """
         first: Report | None = None
         for _ in range(ATTEMPTS):
-            plan = await self.plan()
+            if first is None or not first["commits"]:
+                plan = await self.plan()
+                plan.refuse_unexpected()
+            else:
+                plan = await self._changes()
             if not force:
                 plan.refuse_disturbance()
             if approved is not None:
@@ -132,27 +161,37 @@ class Applier:
         )
 
     async def plan(self) -> ApplyPlan:
-        """Find and rehearse the change; write nothing."""
+        """Find and rehearse the change, and check the expectations; write nothing."""
+        plan = await self._changes()
+        if any(map(is_expectation, self.statements)):
+            plan.report["expectations"] = list(
+                expectations.checked(self.statements, ProjectJudge(plan.after()))
+            )
+        return plan
+
+    async def _changes(self) -> ApplyPlan:
         store, name = self.intent.store, self.intent.project
         project = StoredProject(await Entities.read(store, name))
         if not growths(self.statements, project.objects):
             wanted = desired(self.statements, project, prune=self.prune)
             if wanted.objects == project.objects:
-                return ApplyPlan(report(project.objects, wanted))
+                return ApplyPlan(report(project.objects, wanted), project.entities)
         # Only a rehearsal needs the claims and indexes, which are most of the store.
         snapshot = await store.snapshot(keys.ROOT)
         project = StoredProject(Entities(name, snapshot.items))
         if not (grown := growths(self.statements, project.objects)):
             return await self._plan(snapshot, project)
         try:
-            return await self._until_grown(snapshot, grown)
+            return await self._until_grown(snapshot, project, grown)
         except Invalid:
             # Pruning may replace a subnet that can't grow.
             with suppress(Invalid):
                 return await self._plan(snapshot, project)
             raise
 
-    async def _until_grown(self, snapshot: Snapshot, grown: Sequence[SubnetGrowth]) -> ApplyPlan:
+    async def _until_grown(
+        self, snapshot: Snapshot, project: StoredProject, grown: Sequence[SubnetGrowth]
+    ) -> ApplyPlan:
         """Return the plan that widens subnets, with the report of the whole change."""
         copy = StoreCopy(snapshot, self.intent.project, ())
         for each in grown:
@@ -161,18 +200,22 @@ class Applier:
         rest = await self._plan(later, StoredProject(Entities(self.intent.project, later.items)))
         add_growths(rest.report, grown)
         commits = [MergedCommit([each]) for each in copy.commits]
-        return ApplyPlan(rest.report, commits, snapshot, HostPause((), ()) if rest.commits else None)
+        pause = HostPause((), ()) if rest.commits else None
+        return ApplyPlan(rest.report, project.entities, (*commits, *rest.rehearsed), commits, snapshot, pause)
 
     async def _plan(self, snapshot: Snapshot, project: StoredProject) -> ApplyPlan:
         wanted = desired(self.statements, project, prune=self.prune)
         if wanted.objects == project.objects:
-            return ApplyPlan(report(project.objects, wanted))
+            return ApplyPlan(report(project.objects, wanted), project.entities)
         if (paused := await self._until_pause(snapshot, project, wanted)) is not None:
             return paused
         found = await self._best(snapshot, project, wanted)
         result = report(project.objects, wanted)
         result["disturbance"] = found.disturbance
-        return ApplyPlan(result, found.commits, snapshot)
+        # Another plan finds the containers that have started since the snapshot.
+        names_containers = any(each["after"].get("containers") for each in result["changes"])
+        pause = HostPause((), ()) if names_containers else None
+        return ApplyPlan(result, project.entities, found.commits, found.commits, snapshot, pause)
 
     async def _wait(self, pause: HostPause) -> set[str]:
         if not pause.groups:
@@ -198,9 +241,9 @@ class Applier:
             found = await schedule(commits, rehearsal.stops, project.entities, pause=end)
             if found.disturbance is None:
                 then = project.entities.after(write for each in commits[:end] for write in each.writes)
-                return ApplyPlan(
-                    report(project.objects, wanted), found.commits, snapshot, regrouping.pause_at(then)
-                )
+                result, whole = report(project.objects, wanted), [MergedCommit(commits)]
+                pause = regrouping.pause_at(then)
+                return ApplyPlan(result, project.entities, whole, found.commits, snapshot, pause)
         return None
 
     async def _best(self, snapshot: Snapshot, project: StoredProject, wanted: DesiredState) -> Schedule:
@@ -247,7 +290,7 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
     The hosts that the files name and the host uplink are taken to exist. Other projects can't be known, so
     the objects that refer to them are only read.
     """
-    statements = [each for each in read if isinstance(each, Statement)]
+    statements = [each for each in read if isinstance(each, Statement) and not is_expectation(each)]
     intent = Intent(MemoryStore(), project=project)
     for host in sorted({host for each in statements for host in _hosts(each.object)}):
         await intent.hosts.create(host)
@@ -267,7 +310,11 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
             has_foreign_address and isinstance(each.object, PublishedObject) and each.object.address
         )
         (unchecked if is_at_foreign or _is_foreign(each.object) else checked).append(each)
-    report = (await Applier(intent, checked).plan()).report
+    plan = await Applier(intent, checked).plan()
+    report = plan.report
+    if any(map(is_expectation, read)):
+        judge = ProjectJudge(plan.after(), knows_outside=not unchecked)
+        report["expectations"] = list(expectations.checked(read, judge))
     report["warnings"] += (
         f"{each.place}: this depends on another project, so only 'plait diff' can check it"
         for each in unchecked

@@ -13,6 +13,7 @@ IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 MAX_TITLE = 255
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}\Z")
 _RULE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,98}\Z")
+_WORKLOAD = re.compile(r"[\w.-]{1,250}(/[\w.-]{1,250})?\Z", re.ASCII)
 _DEVICE = re.compile(r"[^\s/:\0]{1,15}\Z")
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\Z")
 _MAC = re.compile(r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}")
@@ -39,6 +40,18 @@ def name(value: str, what: str) -> str:
 def is_name(value: str) -> bool:
     """Whether a text can be a name."""
     return _NAME.match(value) is not None
+
+
+def workload(value: str) -> str:
+    """The name of a container or of a swarm's service, or PROJECT/SERVICE of Compose."""
+    if not is_workload(value):
+        raise Invalid(f"container {value[:100]!r} is not a name: write NAME, or PROJECT/SERVICE of Compose")
+    return value
+
+
+def is_workload(value: str) -> bool:
+    """Whether a text can name a workload."""
+    return _WORKLOAD.match(value) is not None
 
 
 def title(value: str) -> str:

@@ -421,7 +421,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     created a port that `is_auxiliary` to reach the network's services, so it keeps no engine's network alive.
 
     `workload`: the name of the port's container that outlasts the container: PROJECT/SERVICE of Compose, the
-    service of a swarm, or else the container's own name.
+    service of a swarm, or else the container's own name. `labelled`: the ids of the groups that the
+    container's labels and network ask for.
     """
 
     kind: ClassVar[str] = "port"
@@ -451,6 +452,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     other_names: OtherNames = OtherNames.FORWARD
     is_auxiliary: bool = False
     workload: str | None = None
+    labelled: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -264,7 +264,8 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     """A host's answer: new `samples`, and all `drops` that were counted in this `run` of its agent.
 
     `sequence` numbers the samples' reports; `stage` is the one that the host has carried out; `problem` is
-    the reason why it can't observe now. `has_gap`: the switch was unavailable for a time.
+    the reason why it can't observe now. `has_gap`: the switch was unavailable for a time. `missed`:
+    the samples of new connections in this run that exceeded the rates.
     """
 
     kind: ClassVar[str] = "report"
@@ -276,3 +277,4 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     has_gap: bool = False
     samples: tuple[Sample, ...] = ()
     drops: tuple[tuple[Cause, int], ...] = ()
+    missed: int = 0

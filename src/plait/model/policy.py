@@ -15,6 +15,9 @@ from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, Titled
 
 MAX_PRIORITY = 1000
+MAX_CONTAINERS = 256
+GROUPS_CONTAINERS = "groups containers"
+"""The ability of an agent to put its containers into the groups that name them."""
 PERSONAL = "port-"
 """Prefix of the id of a port's own security group; the port's id follows."""
 CLOSED = "plait-closed"
@@ -138,6 +141,8 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     `restrict_dns`: its ports resolve only Plait's own names, and those that the rules of their groups allow.
     A rule with a domain has the same effect.
 
+    `containers`: the workloads (`Port.workload`) whose ports are its members, sorted.
+
     `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py). `awaited`:
     ports that a host must know with exactly these groups before it confirms, if it knows them. `chains`: ids
     of the service chains that it is an end of, sorted.
@@ -156,11 +161,12 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     awaited: Memberships = ()
     chains: tuple[str, ...] = ()
     restrict_dns: bool = False
+    containers: tuple[str, ...] = ()
 
     @property
     def needs_schema(self) -> int:
-        """An older agent would resolve any name, or let packets bypass the functions of chains."""
-        return 5 if self.restrict_dns else 4 if self.chains else 1 if self.stateful else 2
+        """An older agent would resolve any name, leave containers out, or let packets bypass chains."""
+        return 5 if self.restrict_dns or self.containers else 4 if self.chains else 1 if self.stateful else 2
 
     @property
     def is_personal(self) -> bool:

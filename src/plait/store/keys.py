@@ -116,6 +116,9 @@ rule = KeyPattern[str, str]("group/{group}/rule/{id}")
 member = KeyPattern[str, str]("member/{group}/{port}")
 """A member of a security group, found without reading every port. The value is the port's name."""
 
+containers = KeyPattern[str, str]("containers/{project}/{group}")
+"""The containers that a security group names, separated by spaces; for agents that start a container."""
+
 reference = KeyPattern[str, str, str]("referred/{group}/{of_group}/{rule}")
 """The name of the rule `rule` of `of_group`, which refers to the security group or address group `group`."""
 REFERENCES = reference.prefix()

@@ -116,6 +116,12 @@ def of_peering(peering: Peering) -> Derived:
 # -- policy
 
 
+def of_group(group: Group) -> Derived:
+    """The index of the containers that it names."""
+    if group.containers:
+        yield keys.containers(group.project, group.id), " ".join(group.containers)
+
+
 def group_needs(group: Group) -> Iterator[str]:
     if group.is_personal:
         yield keys.member(group.id, group.id.removeprefix(PERSONAL))

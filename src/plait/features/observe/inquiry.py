@@ -114,6 +114,11 @@ class Inquiry:
         return counts
 
     @property
+    def missed(self) -> int:
+        """The samples of new connections that exceeded the hosts' rates, since the start."""
+        return sum(each.missed for each in self._runs.values())
+
+    @property
     def interrupted(self) -> set[str]:
         """The hosts whose agent or switch has begun anew meanwhile, so that their counts have a gap."""
         runs = Counter(host for host, _ in self._runs)

@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_network
 
 from msgspec.structs import replace
 
-from plait.apps.observing import MAX_COUNTED, Lane, counter
+from plait.apps.observing import MAX_COUNTED, Lane, counter, lane_meter
 from plait.apps.taps import DROPS, cause_of, number_of
 from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.names import ResolvedNames, refusal_sample
@@ -108,7 +108,7 @@ class HostObservation:
                 self._sampled_at[sample.cause] = now
                 self._keep(replace(sample, tcp_flags=0), now)
         elif self._is_new_connection(sample, packet, now):
-            self._keep(replace(sample, tcp_flags=0), now)
+            self._keep(replace(sample, tcp_flags=sample.tcp_flags & TCP_SYN), now)
 
     def receive_refusal(self, refused: RefusedName, now: float) -> None:
         """Count and keep a refused DNS query, if the observation selects it."""
@@ -133,6 +133,7 @@ class HostObservation:
         """Join equal samples. In a full report, a rare cause takes the place of the most frequent one."""
         sample = self._names.named(sample)
         if sample not in self._samples and len(self._samples) >= self.observation.samples:
+            self.counters.missed += sample.verdict is Verdict.ALLOW
             causes = Counter(each.cause for each in self._samples)
             if not causes or sample.cause in causes:
                 return
@@ -155,6 +156,7 @@ class HostObservation:
                 replace(self._names.named(each), time=round(at, 3), packets=n)
                 for each, (at, n) in samples.items()
             ),
+            missed=self.counters.missed,
             drops=tuple(self.counters.drops.items()),
         )
         return None if self.reported is not None and report == replace(self.reported, samples=()) else report
@@ -203,6 +205,7 @@ class DropCounters:
     def __init__(self) -> None:
         self.drops = Counter[Cause]()
         self.has_gap = False
+        self.missed = 0
         self._last: Mapping[int, MeterStats] | None = None
 
     def interrupt(self) -> None:
@@ -216,6 +219,9 @@ class DropCounters:
         if last is None or observed is None or not observed.counted:
             return
         of = observed.observation
+        opening = lane_meter(of, Lane.OPENING).id
+        if opening in last and opening in meters:
+            self.missed += max(0, meters[opening].n_dropped_packets - last[opening].n_dropped_packets)
         own = ((counter(of, index).id, cause) for index, cause in enumerate(observed.counted))
         for id, cause in (*own, *_limits(view, of)):
             before, now = (_packets(each.get(id), cause) for each in (last, meters))

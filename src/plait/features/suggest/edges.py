@@ -179,8 +179,7 @@ def edge_of(flow: FlowRow, nodes: Mapping[str, Node]) -> Edge:
 def _node(end: EndRow, nodes: Mapping[str, Node]) -> Node:
     if (name := end["name"]) is not None:
         return nodes.get(name) or Node(Kind.PORT, name, name)
-    domain = end.get("domain")
-    return Node(Kind.DOMAIN, domain) if isinstance(domain, str) else Node(Kind.ADDRESS, end["address"])
+    return Node(Kind.ADDRESS, end["address"]) if end["domain"] is None else Node(Kind.DOMAIN, end["domain"])
 
 
 def is_conclusive(flow: FlowRow) -> bool:

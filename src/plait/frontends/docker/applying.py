@@ -82,6 +82,8 @@ class _Endpoint(msgspec.Struct, frozen=True):
     joined: EndpointSettings
     docker: DockerNetwork
     port: Port
+    naming: Sequence[str]
+    """The ids of the groups that name the container."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,13 +102,16 @@ class LabelReconciler:
         Raises StoreError, and what `DockerEngine` raises.
         """
         container, applied = owner.container, AppliedLabels()
+        workload = labels.workload_of(container.labels, container.title)
         ours = [
             (each, docker)
             for each in container.joined
             if (docker := await self.networks.find(each.network_id))
         ]
         places = [
-            _Endpoint(joined, docker, port)
+            _Endpoint(
+                joined, docker, port, await serving.groups_naming(self.site.intent(port.project), workload)
+            )
             for joined, docker in ours
             if (port := await self.endpoints.port(joined.endpoint_id)) is not None
         ]
@@ -115,7 +120,8 @@ class LabelReconciler:
         if not places:
             return applied
         self._note_ignored_labels((owner, *guests), places, applied)
-        is_open = all([await self._filter(place, (owner, *guests), applied) for place in places])
+        labelled = {place.port.id: await self._filter(place, (owner, *guests), applied) for place in places}
+        is_open = None not in labelled.values()
         with suppress(NotFound):
             await self.dns_servers.follow(container.title, container.dns, [each.port for each in places])
         routed = [
@@ -135,7 +141,11 @@ class LabelReconciler:
             await serving.withdraw(self.site, place.port, applied.services_at(place.port))
             # After its service, which may have a name that the container has, too.
             with applied.refusal_noted(container):
-                await serving.call(self.site, place.port, _names(container, place.joined))
+                port, names = place.port, _names(container, place.joined)
+                asked = self.endpoints.groups_of(place.joined.endpoint_id)
+                groups = (*port.labelled, *place.docker.groups, *asked, *(labelled[port.id] or ()))
+                await serving.call(self.site, port, names, workload=workload, labelled=groups)
+                await serving.join_groups(self.site.intent(port.project), port, workload, known=place.naming)
         return applied
 
     async def _note_absence(
@@ -188,8 +198,8 @@ class LabelReconciler:
 
     async def _filter(
         self, place: _Endpoint, sharing: Sequence[LabelledContainer], applied: AppliedLabels
-    ) -> bool:
-        """Have the groups that labels name filter a port, or close it; return whether it is open."""
+    ) -> list[str] | None:
+        """Filter a port by its container's groups, and return those of labels; None if it is closed."""
         intent = self.site.intent(place.port.project)
         groups: list[str] = []
         asking = sharing[0]
@@ -204,13 +214,13 @@ class LabelReconciler:
                 groups += [(await intent.groups.get(each)).id for each in named]
                 domains = labels.read_domains(asking.container.labels, asking.of_service)
                 groups += await groups_for(intent, domains)
-            await serving.filter_by(self.site, place.port, groups)
+            await serving.filter_by(self.site, place.port, (*groups, *place.naming))
         except (IntentError, Invalid) as error:
             with suppress(NotFound):
-                await close(intent, place.port, restored=groups)
+                await close(intent, place.port, restored=(*groups, *place.naming))
             applied.note(asking.container, f"is closed: {error}")
-            return False
-        return True
+            return None
+        return groups
 
     async def _serve(
         self,

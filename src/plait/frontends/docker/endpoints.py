@@ -211,6 +211,10 @@ class DockerEndpoints:
         key = self._key_of(endpoint)
         return None if key is None else await self._existing_port(key)
 
+    def groups_of(self, endpoint: str) -> tuple[str, ...]:
+        """Return the ids of the groups that an endpoint's options name, if this agent has created it."""
+        return self._groups.get(_short(endpoint), ())
+
     async def remove(self, endpoint: str) -> None:
         """Remove an endpoint; a missing one is no error."""
         if (key := self._key_of(endpoint)) is not None:

@@ -48,6 +48,7 @@ from plait.frontends.docker.starting import (
     PROMISE,
     ContainerRestarter,
     StartingContainers,
+    as_label,
     first_groups,
     other_networks,
 )
@@ -57,6 +58,7 @@ from plait.frontends.engines.serving import wait_for_store
 from plait.frontends.http import serving
 from plait.frontends.publishing import is_routed_out, leads_out
 from plait.intent import IntentError
+from plait.intent.policy.workloads import GroupsByWorkload, groups_by_workload
 from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
@@ -236,8 +238,11 @@ class DockerPlugin(Part):
 
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
-        starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names)
-        groups = await self._first_groups(docker, starting)
+        naming = await groups_by_workload(self._site.store, docker.project)
+        starting = await self._starting.candidates(
+            docker.id, request.sandbox_key, self.networks.names, naming
+        )
+        groups = await self._first_groups(docker, starting, naming)
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, groups)
         gateways, routes = attached.config.gateways, attached.config.end.routes
         routes = tuple(route for route in routes if route.gateway not in gateways)
@@ -265,14 +270,14 @@ class DockerPlugin(Part):
         }
 
     async def _first_groups(
-        self, docker: DockerNetwork, starting: list[ListedContainer] | None
+        self, docker: DockerNetwork, starting: list[ListedContainer] | None, naming: GroupsByWorkload
     ) -> tuple[str, ...]:
-        is_unclear = docker.id in self.networks.mislabelled
+        is_unclear = docker.id in self.networks.mislabelled or (starting is None and bool(naming))
         asked = []
         for each in starting or ():
             of_service = await self.service_labels.of(each.labels or {})
             is_unclear = is_unclear or of_service is None
-            asked.append((each.labels or {}, of_service or {}))
+            asked.append((each.labels or {}, of_service or {}, as_label(each, naming)))
         known = None if starting is None else asked
         return await first_groups(self._site, docker.project, known, is_unclear=is_unclear)
 

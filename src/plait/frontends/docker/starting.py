@@ -10,6 +10,7 @@ Source: moby, daemon/start.go (`containerStart`), container_operations.go (`Conn
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 import structlog
@@ -22,6 +23,7 @@ from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import HttpError
 from plait.intent import IntentError, NotFound
 from plait.intent.closing import closed_group
+from plait.intent.policy.workloads import GroupsByWorkload
 from plait.model.checks import Invalid
 from plait.model.policy import CLOSED
 from plait.retry import Retry
@@ -54,11 +56,12 @@ class StartingContainers:
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
 
     async def candidates(
-        self, network: str, sandbox: str, names: Mapping[str, str]
+        self, network: str, sandbox: str, names: Mapping[str, str], naming: GroupsByWorkload
     ) -> list[ListedContainer] | None:
         """Return the containers one of which comes to a Docker network; None if Docker does not answer.
 
         `sandbox`: the container's network namespace. `names`: the ids of networks by Docker's names.
+        `naming`: the groups that name containers.
         """
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
@@ -72,7 +75,7 @@ class StartingContainers:
             for each in listed
             if each.may_join(network, names) and self._sandboxes.get(each.endpoints, sandbox) == sandbox
         ]
-        return await self._locked(found, _traits) or found
+        return await self._locked(found, partial(_traits, naming=naming)) or found
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
@@ -124,11 +127,18 @@ class StartingContainers:
         return True
 
 
-def _traits(container: ListedContainer) -> object:
+def as_label(container: ListedContainer, naming: GroupsByWorkload) -> Labels:
+    """Return the groups that name a container as the label that would ask for them."""
+    groups = naming.get(labels.workload_of(container.labels or {}, container.title))
+    return {labels.GROUPS[0]: ",".join(groups)} if groups else {}
+
+
+def _traits(container: ListedContainer, naming: GroupsByWorkload) -> object:
     """Return all of a candidate that the plugin's answer depends on."""
     ours = {
         each for each in (container.labels or {}).items() if labels.is_ours(each[0]) or each[0] == SERVICE_ID
     }
+    ours.update(as_label(container, naming).items())
     return container.state == "running", frozenset(container.networks), frozenset(ours)
 
 

@@ -28,7 +28,7 @@ from plait.frontends.docker.engine import Container
 from plait.frontends.docker.networks import OF_SWARM, GivenPool
 from plait.frontends.docker.protocol import NetworkRequest, PoolRequest
 from plait.frontends.engines import options, serving
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.labels import SWARM_SERVICE, ContainerSettings
 from plait.frontends.engines.provisioning import propose_prefix
 from plait.intent import Full, Intent, IntentError, NotFound, Taken
 from plait.intent.commit.allocation import NumberSearch, SpaceExhausted
@@ -43,7 +43,7 @@ from plait.net.host_links import HostLinks
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Store
 
-SERVICE = "com.docker.swarm.service.name"
+SERVICE = SWARM_SERVICE
 """The label of a task's container that names its service."""
 
 

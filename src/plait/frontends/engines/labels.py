@@ -31,6 +31,8 @@ GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
 OF_FEATURES = {each.label: each.name for each in features.FEATURES if each.label}
 ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, *OF_FEATURES)
+SWARM_SERVICE = "com.docker.swarm.service.name"
+_COMPOSE = "com.docker.compose."
 
 
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +52,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     is_auxiliary: bool = False
     of_features: tuple[tuple[str, str], ...] = ()
     exposed: tuple[int, ...] = ()
+    workload: str | None = None
 
 
 Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
@@ -71,6 +74,17 @@ class FeatureLabel(Protocol):
 def feature_label(name: str) -> FeatureLabel:
     """Return one of `OF_FEATURES`."""
     return cast(FeatureLabel, features.load(f"{OF_FEATURES[name]}.label:LABEL"))
+
+
+def workload_of(labels: Mapping[str, str], name: str = "") -> str | None:
+    """Return the `Port.workload` of a container with this name.
+
+    An image that Compose has built passes its project and service on to any container, so these two labels
+    count only beside one that Compose sets on its own containers.
+    """
+    is_composed = any(_COMPOSE + each in labels for each in ("config-hash", "container-number"))
+    of_compose = "/".join(labels.get(_COMPOSE + each, "") for each in ("project", "service") if is_composed)
+    return next(filter(checks.is_workload, (of_compose, labels.get(SWARM_SERVICE, ""), name)), None)
 
 
 def is_ours(name: str) -> bool:

@@ -69,8 +69,8 @@ class PodmanLabels:
         for ignored in labels.without_effect(found):
             raise Invalid(ignored)
         if self._site.engine.view.members("ports of namespace", namespace):
-            return ContainerSettings(groups=settings.groups, domains=settings.domains)
-        return settings
+            settings = ContainerSettings(groups=settings.groups, domains=settings.domains)
+        return msgspec.structs.replace(settings, workload=labels.workload_of(found))
 
     def _note(self, problem: str | None) -> None:
         """Show in the host's status that labels can't be read."""

@@ -32,7 +32,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
-from plait.intent.ports.port_spec import MAX_ALIASES
+from plait.intent.policy.workloads import groups_by_workload
+from plait.intent.ports.port_spec import MAX_ALIASES, PortSettings
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
@@ -64,8 +65,14 @@ async def attach(
     of_domains = await groups_for(site.intent(wanted.project), settings.domains)
     groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups, *of_domains)))
     spec = replace(wanted.port, groups=groups, aliases=await _free_aliases(site, wanted, settings))
+    intent = site.intent(wanted.project)
+    if naming := await groups_naming(intent, settings.workload):
+        spec = replace(spec, groups=tuple(dict.fromkeys((*groups, *naming))))
+    if settings.workload is not None:
+        labelled = sorted({(await intent.groups.get(each)).id for each in groups})
+        spec = replace(spec, workload=settings.workload, labelled=tuple(labelled))
     attached = await attachments.attach(key, replace(wanted, port=spec))
-    intent, joined = site.intent(attached.port.project), dict[ContainerSettings, Service]()
+    joined = dict[ContainerSettings, Service]()
 
     async def join(port: Port, asked: ContainerSettings) -> Service:
         if asked not in joined:
@@ -74,6 +81,7 @@ async def attach(
         return joined[asked]
 
     try:
+        await join_groups(intent, attached.port, settings.workload, known=naming)
         if settings.service is not None:
             await join(attached.port, settings)
         elif settings.published:
@@ -97,6 +105,22 @@ async def _free_aliases(site: Site, wanted: AttachmentSpec, settings: ContainerS
     return tuple(each for each in wanted.port.aliases if each.lower() not in taken)
 
 
+async def groups_naming(intent: Intent, workload: str | None) -> Sequence[str]:
+    """Return the ids of the groups that name a container. Raises StoreError."""
+    return (
+        () if workload is None else (await groups_by_workload(intent.store, intent.project)).get(workload, ())
+    )
+
+
+async def join_groups(intent: Intent, port: Port, workload: str | None, *, known: Collection[str]) -> None:
+    """Add a port to the groups that have named its container since the `known` ones were read.
+
+    Their writer may not have seen the workload yet. Raises IntentError, Invalid, StoreError.
+    """
+    for group in set(await groups_naming(intent, workload)).difference(known):
+        await intent.members.add(group, [port.id])
+
+
 async def filter_by(site: Site, port: Port, groups: Iterable[str]) -> Port:
     """Have these groups filter a port besides those that do, and open it if it was closed.
 
@@ -109,8 +133,10 @@ async def filter_by(site: Site, port: Port, groups: Iterable[str]) -> Port:
     return await intent.ports.set(port.id, groups=tuple(sorted(wanted)))
 
 
-async def call(site: Site, port: Port, names: Iterable[str]) -> None:
-    """Let others find a port by those of `names` that are no service's.
+async def call(
+    site: Site, port: Port, names: Iterable[str], *, workload: str | None = None, labelled: Iterable[str] = ()
+) -> None:
+    """Let others find a port by those of `names` that are no service's, and groups by its `workload`.
 
     The first is the port's own name, if no other port of the project has it. Raises IntentError, Invalid,
     StoreError.
@@ -118,13 +144,14 @@ async def call(site: Site, port: Port, names: Iterable[str]) -> None:
     intent = site.intent(port.project)
     services = (await load(site.store, port.project, port.network)).services
     aliases = tuple(each for each in names if each.lower() not in services)[:MAX_ALIASES]
+    settings = PortSettings(aliases=aliases, workload=workload, labelled=tuple(sorted(set(labelled))))
     if aliases and port.name != aliases[0]:
         with suppress(Taken, Invalid):
             # In one change, which the flows of everything that forwards to the port follow.
-            await intent.ports.set(port.id, name=aliases[0], aliases=aliases)
+            await intent.ports.set(port.id, **settings | {"name": aliases[0]})
             return
-    if port.aliases != aliases:
-        await intent.ports.set(port.id, aliases=aliases)
+    if any(getattr(port, field) != value for field, value in settings.items()):
+        await intent.ports.set(port.id, **settings)
 
 
 async def find_service(intent: Intent, port: Port, name: str) -> Service | None:

@@ -30,11 +30,21 @@ from plait.intent.objects import InProject, NamedObjects
 from plait.intent.policy.rules import Rules
 from plait.intent.ports.known_groups import refuse_mixed
 from plait.intent.ports.port_spec import check_policy
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.domains import DOMAIN_RULES
 from plait.model.entities import Port
-from plait.model.policy import PERSONAL, Action, Direction, Group, Logged, Rule
+from plait.model.policy import (
+    GROUPS_CONTAINERS,
+    MAX_CONTAINERS,
+    PERSONAL,
+    Action,
+    Direction,
+    Group,
+    Logged,
+    Rule,
+)
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Store, Write
 from plait.store.kinds import all_kinds, records_of_all
@@ -63,11 +73,16 @@ class Groups(NamedObjects[Group]):
         stateful: bool = True,
         log: Logged | None = None,
         restrict_dns: bool = False,
+        containers: Sequence[str] = (),
     ) -> Group:
-        """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid."""
+        """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid.
+
+        `containers` join it when they start; `Members.follow` adds those that run.
+        """
         check_group_name(name)
         if restrict_dns:
             await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
+        named = await self._containers(name, containers)
 
         async def make(failed: Failed) -> Plan[Group]:
             await self._refuse_taken(name, failed)
@@ -81,6 +96,7 @@ class Groups(NamedObjects[Group]):
                 stateful=stateful,
                 log=log,
                 restrict_dns=restrict_dns,
+                containers=named,
             )
             rules = [] if isolated else [_members_rule(names.new_id(group.id), group.id)]
             compares, writes = born(records_of_all((group, *rules)))
@@ -110,6 +126,7 @@ class Groups(NamedObjects[Group]):
         stateful: bool | UnsetType = UNSET,
         log: Logged | UnsetType | None = UNSET,
         restrict_dns: bool | UnsetType = UNSET,
+        containers: Sequence[str] | UnsetType = UNSET,
     ) -> Group:
         """Change the given fields; `stateful` only while no port is in it. Raises NotFound, Taken, InUse,
         Invalid."""
@@ -125,6 +142,8 @@ class Groups(NamedObjects[Group]):
             check_group_name(name)
         if restrict_dns is True:
             await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
+        if containers is not UNSET:
+            wanted["containers"] = await self._containers(ref, containers)
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
             return await self._update(ref, wanted)
         wanted["stateful"] = stateful
@@ -162,6 +181,14 @@ class Groups(NamedObjects[Group]):
         group, rest = await carry_out(self.store, make, f"group {ref!r}")
         await remove_all(self.store, rest)
         return group
+
+    async def _containers(self, group: str, containers: Sequence[str]) -> tuple[str, ...]:
+        """Return containers in canonical form. Raises Invalid, and IntentError if an agent is too old."""
+        named = tuple(sorted(set(map(checks.workload, containers))))
+        checks.at_most(MAX_CONTAINERS, named, "containers", f"group {group!r}")
+        if named:
+            await refuse_older_agents(self.store, GROUPS_CONTAINERS, "put containers into groups by name")
+        return named
 
     async def _without_members(self, group: Group) -> Sequence[Compare]:
         """Return compares that hold while a group has no ports. Raises InUse."""
@@ -244,6 +271,20 @@ class Members(InProject):
     async def remove(self, group: str, ports: Sequence[str]) -> list[Port]:
         """Take ports out of a group. Raises NotFound."""
         return await self._change(group, ports, is_member=False)
+
+    async def follow(self, group: Group, *, formerly: Sequence[str] = ()) -> None:
+        """Add the running containers that a group names, and remove those that it named only `formerly`.
+
+        The rules are in `workloads.py`. Raises NotFound, Invalid.
+        """
+        if not group.containers and not formerly:
+            return
+        ports = await listing.ports(self.store, self.project)
+        await self.add(group.id, [each.id for each in ports if each.workload in group.containers])
+        left = set(formerly).difference(group.containers)
+        await self.remove(
+            group.id, [each.id for each in ports if each.workload in left and group.id not in each.labelled]
+        )
 
     async def _change(self, ref: str, refs: Sequence[str], *, is_member: bool) -> list[Port]:
         group, _ = await self._resolve(Group, ref)

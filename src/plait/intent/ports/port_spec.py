@@ -47,6 +47,8 @@ class PortSettings(TypedDict, total=False):
     parent: str | None
     vlan: int
     other_names: OtherNames
+    workload: str | None
+    labelled: tuple[str, ...]
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -59,7 +61,8 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
     `metadata`: the `Metadata` (`plait.features.metadata.model`) that its host serves to the guest, if any.
-    `preferred`: addresses that are chosen before others, if they are free and in a pool.
+    `preferred`: addresses that are chosen before others, if they are free and in a pool. `workload` and
+    `labelled`: see `Port`.
     """
 
     network: str
@@ -86,6 +89,8 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     other_names: OtherNames = OtherNames.FORWARD
     preferred: tuple[str, ...] = ()
     is_auxiliary: bool = False
+    workload: str | None = None
+    labelled: tuple[str, ...] = ()
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -162,5 +167,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "enabled": None,
     "other_names": None,
     "is_auxiliary": None,
+    "workload": checks.workload,
+    "labelled": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

@@ -87,6 +87,9 @@ class GroupObject(GroupFields, NamedObject):
             if not each.is_personal:
                 yield cls.of(each, entities, isolated=each.id not in joining)
 
+    def canonical(self, world: ObjectIndex) -> Self:
+        return replace(self, containers=tuple(sorted(set(self.containers))))
+
     async def create(self, intent: Intent) -> None:
         await intent.groups.create(self.name, isolated=self.isolated, **settings_of(self))
 

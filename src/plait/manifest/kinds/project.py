@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from plait import features
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
+from plait.manifest.kinds.expectations import ExpectationObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import (
@@ -28,7 +29,7 @@ from plait.manifest.kinds.topology import (
     SubnetObject,
 )
 from plait.model.docker import DockerNetwork
-from plait.model.entities import ATTACHED_DEVICE, Network
+from plait.model.entities import ATTACHED_DEVICE, Network, Port
 from plait.model.policy import Group
 
 _CORE: tuple[type[ManifestObject], ...] = (
@@ -57,8 +58,10 @@ KINDS = features.merged(
 
 RANK = {each.kind: rank for rank, each in enumerate(KINDS)}
 
+_IN_FILES: tuple[type[ManifestObject], ...] = (*KINDS, ExpectationObject)
 PARTS: dict[str, dict[str, type[ManifestObject]]] = {
-    owner: {each.section: each for each in KINDS if each.part_of == owner} for owner in ("", *RANK)
+    owner: {each.section: each for each in _IN_FILES if each.part_of == owner}
+    for owner in ("", *RANK, ExpectationObject.kind)
 }
 """Kind -> the kinds of its parts, by their sections. The file itself is the kind ""."""
 
@@ -68,7 +71,10 @@ _OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+)")
 
 
 class StoredProject:
-    """`objects`: all of the project. `attached`: the ports of running endpoints that an agent plugged in."""
+    """`objects`: all of the project. `attached`: the ports of running endpoints that an agent plugged in.
+
+    `containers`: the records of the ports that have a workload.
+    """
 
     def __init__(self, entities: Entities) -> None:
         self.entities = entities
@@ -78,6 +84,16 @@ class StoredProject:
             for key, each in self.objects.items()
             if isinstance(each, PortObject) and ATTACHED_DEVICE.fullmatch(each.device or "")
         }
+        self.containers = {
+            ObjectKey(PortObject.kind, each.name): each for each in entities.own(Port) if each.workload
+        }
+
+    def groups_naming(self, key: ObjectKey) -> set[ObjectKey]:
+        """Return the groups that a port is in only because they name its container."""
+        if (port := self.containers.get(key)) is None:
+            return set()
+        groups = (self.entities.get(Group, id) for id in port.groups if id not in port.labelled)
+        return {ObjectKey(GroupObject.kind, each.name) for each in groups if port.workload in each.containers}
 
     def is_tied(self, thing: ManifestObject) -> bool:
         """Whether an object is a running endpoint's port, or refers to one, also by a subport or function."""

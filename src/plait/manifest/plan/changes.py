@@ -67,12 +67,33 @@ class Kept(Subject):
     matches: NotRequired[str]
 
 
+class Expectation(TypedDict):
+    """An expectation at a `place` in the files. `failure`: a connection that contradicts it."""
+
+    place: str
+    text: str
+    failure: str | None
+
+
+class CutConnection(TypedDict):
+    """Recorded connections that would not pass. `seen`: their number. `last`: the time of the last one."""
+
+    source: str
+    destination: str
+    protocol: str
+    ports: str | None
+    seen: int
+    last: str
+    reason: str
+
+
 class Report(TypedDict):
     """The result of applying files. `unchanged` counts their objects that were as described already.
 
     `disturbance`: a connection that is opened or cut for a moment, because the change needs several commits.
     `unconfirmed`: hosts that did not confirm the new groups of ports in time, so they may have lost packets.
     `readdressed`: the addresses that ports on hosts lose. `warnings`: statements that are probably mistakes.
+    `expectations`: those of the files, if they have any. `cut`: the result of `plait diff --traffic`.
     """
 
     changes: list[Change]
@@ -83,6 +104,8 @@ class Report(TypedDict):
     unconfirmed: list[str]
     readdressed: list[str]
     warnings: list[str]
+    expectations: NotRequired[list[Expectation]]
+    cut: NotRequired[list[CutConnection]]
 
 
 def differing_keys(actual: Objects, wanted: Objects) -> list[ObjectKey]:
@@ -331,6 +354,7 @@ class _PolicyState:
                     yield _TrafficFact(False, "denies outgoing packets that no rule matches")
                 if thing.restrict_dns:
                     yield _TrafficFact(False, "refuses DNS names that no rule allows")
+                yield from (_TrafficFact(False, f"filters container {each}") for each in thing.containers)
                 if thing.isolated:
                     yield _TrafficFact(False, "isolates its members from each other")
             case PrefixObject():

@@ -5,15 +5,19 @@ Rule 2: pruning removes such objects, and gives such fields their defaults. Valu
 Rule 3: an object that engines or Neutron manage stays, and so does everything that a remaining one needs.
 Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
 Rule 5: a blank removes nothing: where it would, the files are refused.
+Rule 6: the ports of running containers are in the groups that name them, and leave those that no longer do.
 """
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.fields.table import Field, fields_of
+from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
+from plait.manifest.kinds.policy import GroupObject
 from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
 from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model.checks import Invalid
@@ -36,12 +40,14 @@ class DesiredState(NamedTuple):
     """All objects, the statements of those in the files, and those that are reported as kept, and why.
 
     `kept_fields`: the fields of the files' objects that have other values than the files imply.
+    `running`: the workloads of the project's ports.
     """
 
     objects: Objects
     statements: Mapping[ObjectKey, Statement]
     kept: Mapping[ObjectKey, str]
     kept_fields: Mapping[ObjectKey, Sequence[str]] = {}
+    running: Collection[str | None] = ()
 
 
 def desired(
@@ -79,8 +85,30 @@ def desired(
     }
     kept = _kept(objects, project, world) | _left_out(objects, in_lists, project, world)
     objects = {key: objects[key] for key in stated} | objects | {key: project.objects[key] for key in kept}
+    objects |= _regrouped(objects, stated, project)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
-    return DesiredState(objects, stated, kept, kept_fields)
+    return DesiredState(
+        objects, stated, kept, kept_fields, {each.workload for each in project.containers.values()}
+    )
+
+
+def _regrouped(
+    objects: Objects, stated: Mapping[ObjectKey, Statement], project: StoredProject
+) -> dict[ObjectKey, ManifestObject]:
+    """Return the ports of containers with the groups of rule 6."""
+    naming: defaultdict[str | None, set[str]] = defaultdict(set)
+    for group in objects.values() if project.containers else ():
+        for workload in group.containers if isinstance(group, GroupObject) else ():
+            naming[workload].add(group.key.name)
+    found: dict[ObjectKey, ManifestObject] = {}
+    for key, record in project.containers.items():
+        if isinstance(port := objects.get(key), PortObject):
+            is_stated = key in stated and "groups" in stated[key].given
+            former = set() if is_stated else {each.name for each in project.groups_naming(key)}
+            found[key] = replace(
+                port, groups=tuple(sorted(set(port.groups) - former | naming[record.workload]))
+            )
+    return found
 
 
 def _refuse_blanks(blanks: Sequence[BlankKey], actual: Objects, wanted: Objects) -> None:
@@ -201,7 +229,8 @@ def _kept(objects: Objects, project: StoredProject, world: ObjectIndex) -> dict[
     kept = dict.fromkeys(managed, _MANAGED)
     pending = [*objects.values(), *(project.objects[key] for key in kept)]
     for thing in pending:
-        needed = [key for key in thing.needs if not key.owner]
+        naming = project.groups_naming(thing.key)
+        needed = [key for key in thing.needs if not key.owner and key not in naming]
         needed += [
             each.key
             for part in PARTS[thing.kind].values()

@@ -86,8 +86,23 @@ def orders(actual: Objects, wanted: Objects) -> Iterator[Order]:
 
 def regrouping_order(actual: Objects, wanted: Objects) -> Order:
     """Return the order that makes before it breaks; see `Regrouping`."""
-    stages = _stages(actual, wanted)
+    stages, first = _stages(actual, wanted), _first_groups(actual, wanted)
+    for index, step in enumerate(stages[Stage.PREPARE]):
+        if step.key in first and isinstance(step.target, GroupObject):
+            allowing = replace(step.target, ingress=Action.ALLOW, egress=Action.ALLOW)
+            stages[Stage.PREPARE][index] = PlanStep(step.key, allowing)
+            stages[Stage.CLOSE].append(step)
     return {stage: stages[stage] for stage in (Stage.PREPARE, *_REGROUPING, Stage.CLEAR)}
+
+
+def _first_groups(actual: Objects, wanted: Objects) -> set[ObjectKey]:
+    """Return the groups that are entered only by existing ports that had no group."""
+    of_open, of_filtered = set[ObjectKey](), set[ObjectKey]()
+    for key, before in actual.items():
+        if isinstance(before, PortObject) and isinstance(after := wanted.get(key), PortObject):
+            groups = (ObjectKey(GroupObject.kind, name) for name in after.groups)
+            (of_filtered if before.groups else of_open).update(groups)
+    return of_open - of_filtered
 
 
 def _stages(actual: Objects, wanted: Objects) -> Order:
@@ -166,6 +181,8 @@ class Regrouping:
     makes before it breaks, and pauses for the hosts at each arrow:
 
         ports enter new groups -> rules open -> ports leave old groups, and the rest -> old groups are deleted
+
+    A new group for unfiltered ports allows everything by default until the hosts know its members.
     """
 
     def __init__(self, actual: Objects, wanted: Objects, hosts: Container[str | None]) -> None:

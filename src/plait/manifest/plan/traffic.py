@@ -343,7 +343,7 @@ class _PacketSets:
         found: dict[str, int] = {}
         if source is None or target is None:
             return found
-        for external_path in _external_paths(source, target):
+        for external_path in paths_between(source, target):
             allowed = self._filtered(source.egress, target.labels) & self._filtered(
                 target.ingress, source.labels
             )
@@ -376,7 +376,8 @@ class _PacketSets:
         )
 
 
-def _external_paths(source: TrafficEnd, target: TrafficEnd) -> Iterable[ExternalPath]:
+def paths_between(source: TrafficEnd, target: TrafficEnd) -> Iterable[ExternalPath]:
+    """Return the paths from one end to another. Inside of the project a path has no name."""
     if not source.network:
         return target.ways_in
     if not target.network:

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 
+from plait.intent.errors import some
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import ObjectIndex, ObjectKey
 from plait.manifest.kinds.policy import GroupObject, RuleObject
@@ -24,6 +25,10 @@ def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
     for key, statement in desired.statements.items():
         thing = desired.objects[key]
         if isinstance(thing, GroupObject):
+            absent = [each for each in thing.containers if desired.running and each not in desired.running]
+            if absent and "containers" in statement.given:
+                problem = f"{key} names {some('container', absent)} without a port in the project"
+                yield f"{statement.given['containers']}: {problem}: write PROJECT/SERVICE for one of Compose"
             for rule, winners in _outranked(world.section(RuleObject, thing.name).values()):
                 place = desired.statements.get(rule.key, statement).place
                 yield f"{place}: {_never_decides(rule, winners)}"

@@ -10,7 +10,7 @@ from plait.intent.lookup import listing
 from plait.model.policy import Group
 from plait.operations import batch
 from plait.operations.lists import ListOf
-from plait.operations.objects import Collection, Settings, create_flags, set_flags
+from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
 from plait.operations.project.ports import warn_of_lost_groups
@@ -42,7 +42,9 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Grou
 
     By default, its members can reach each other, and all other incoming traffic is denied.
     """
-    return await GROUPS.named(context, await context.intent.groups.create(name, **settings))
+    created = await context.intent.groups.create(name, **settings)
+    await context.intent.members.follow(created)
+    return await GROUPS.named(context, created)
 
 
 @group.operation("show", "plait group show db --counters")
@@ -65,6 +67,7 @@ async def show(context: Context, group: str, counters: bool) -> Result[GroupDeta
     return Result({**row, "members": members, "rules": rules}, text)
 
 
+@replaces_lists(GROUPS.read)
 @group.operation("set", "plait group set db --egress allow")
 @GROUPS.argument
 @set_flags(GroupFields, _FLAGS)
@@ -74,7 +77,10 @@ async def set_(context: Context, group: str, settings: Settings) -> Result[Group
     # Isolating closes, so it takes effect even if another change is refused.
     if isolated:
         await groups.set_isolated(group, isolated=True)
+    before = await groups.get(group) if "containers" in settings else None
     changed = await groups.set(group, **settings)
+    if before is not None:
+        await context.intent.members.follow(changed, formerly=before.containers)
     if isolated is False:
         await groups.set_isolated(changed.id, isolated=False)
     return await GROUPS.named(context, changed)

@@ -6,12 +6,14 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import click
 
+from plait.features.suggest.parameters import RecordingFile
 from plait.input_file import decoded
 from plait.intent import Intent
+from plait.intent.errors import counted
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.kinds.project import StoredProject
@@ -26,7 +28,10 @@ from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 
-DIFFERS = 3
+if TYPE_CHECKING:
+    from plait.features.suggest.recording import Recording
+
+DIFFERS, CUTS = 3, 4
 
 SUFFIXES = (".yaml", ".yml", ".json")
 
@@ -126,33 +131,60 @@ async def apply(
     """Make the project match YAML or JSON files.
 
     On a terminal, the command asks before it deletes objects or removes addresses. If the files are refused,
-    nothing changes. After an interruption, repeat the command.
+    or one of their expectations fails, nothing changes. After an interruption, repeat the command.
     """
     application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
     if not dry_run:
         with CommitProgress(context) as progress:
             return applied(await application(context.intent).apply(force=force, count=progress.count))
     plan = await application(_planning(context)).plan()
+    plan.refuse_unexpected()
     if not force:
         plan.refuse_disturbance()
     return applied(plan.report, " (dry run)")
 
 
-@operation("diff", "plait diff -f net.yaml", "plait diff -f networks/ --prune")
+@operation(
+    "diff",
+    "plait diff -f net.yaml",
+    "plait diff -f networks/ --prune",
+    "plait diff -f rules.yaml --traffic shop.traffic",
+)
 @files_option
 @prune_option
 @prune_lists_option
+@click.option(
+    "--traffic",
+    type=RecordingFile(),
+    multiple=True,
+    help="Name the connections in this recording of 'plait suggest' that would be cut (repeatable).",
+)
 async def diff(
-    context: Context, *, files: Sequence[Texts], more_files: Sequence[Texts], prune: bool, prune_lists: bool
+    context: Context,
+    *,
+    files: Sequence[Texts],
+    more_files: Sequence[Texts],
+    prune: bool,
+    prune_lists: bool,
+    traffic: Sequence["Recording"],
 ) -> Result[Report]:
     """Show what 'plait apply' would change, field by field, and what it would keep.
 
-    The exit code is 3 if it would change anything.
+    The exit code is 3 if it would change anything, and 4 if an expectation of the files fails or a recorded
+    connection would be cut.
     """
     application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
-    report = (await application(_planning(context)).plan()).report
-    lines = [line for each in report["changes"] for line in difference(each)]
-    return _result(report, (*lines, *remarks(report)))._replace(code=DIFFERS if lines else 0)
+    plan = await application(_planning(context)).plan()
+    report = plan.report
+    lines: list[Block] = [line for each in report["changes"] for line in difference(each)]
+    lines += remarks(report)
+    if traffic:
+        from plait.features.suggest.replay import replay
+
+        report["cut"], text = replay(traffic, plan.before, plan.after())
+        lines += text
+    fails = report.get("cut") or any(each["failure"] for each in report.get("expectations", ()))
+    return _result(report, lines)._replace(code=CUTS if fails else DIFFERS if report["changes"] else 0)
 
 
 @operation("export", "plait export > net.yaml", "plait export -p blue -o json", only_reads_store=True)
@@ -291,7 +323,7 @@ def planned(change: Change) -> Iterator[str]:
 
 
 def remarks(report: Report) -> Iterator[str]:
-    """Yield all that is kept, the warnings, the disturbances, and the hosts that were late."""
+    """Yield all that is kept, the warnings, the disturbances, the late hosts, and the expectations."""
     lacking: Counter[str] = Counter()
     for each in report["kept"]:
         is_lacking = each["reason"] == LEFT_OUT and not each["owner"]
@@ -313,6 +345,16 @@ def remarks(report: Report) -> Iterator[str]:
             f"host {host} did not confirm new security groups in time, so packets may be lost: see "
             "'plait status'"
         )
+    yield from expectations(report)
+
+
+def expectations(report: Report) -> Iterator[str]:
+    """Yield the expectations that fail, and the number of those that hold."""
+    expected = report.get("expectations", ())
+    failed = [each for each in expected if each["failure"]]
+    yield from (f"{each['place']}: expected that {each['text']}, but {each['failure']}" for each in failed)
+    if expected:
+        yield f"{len(expected) - len(failed)} of {counted(len(expected), 'expectation')} met"
 
 
 def warnings(report: Report) -> Iterator[str]:

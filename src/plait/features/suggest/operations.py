@@ -1,0 +1,190 @@
+"""`plait suggest`. The operation streams parts of a recording; the command merges them and keeps the file."""
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+
+from plait.api.protocol import Output
+from plait.api.resource import ApiExtension, P, Resource
+from plait.cli.commands import OperationCommand
+from plait.cli.session import Session
+from plait.features.suggest.parameters import RecordingFile
+from plait.intent.errors import IntentError
+from plait.net.files import replace_file
+from plait.operations.operation import Context, operation
+from plait.operations.parameters import SECONDS
+from plait.operations.results import Result
+from plait.store.api import StoreError
+
+if TYPE_CHECKING:
+    from plait.features.suggest.recording import Recording
+
+LONGEST_S, RETRY_S = 60.0, 2.0
+Watch = Callable[[float, Callable[["Recording"], None]], object]
+
+
+@operation(
+    "suggest",
+    "plait suggest --for 1h --record shop.traffic > rules.yaml",
+    "plait suggest --traffic monday.traffic --traffic sunday.traffic",
+)
+@click.option("--for", "duration_s", type=SECONDS, metavar="TIME", help="Watch for this time.")
+@click.option("--record", metavar="FILE", help="Keep the recording in this file, or continue it.")
+@click.option("--traffic", type=RecordingFile(), multiple=True, help="Include this recording (repeatable).")
+@click.option("--follow", "follows", is_flag=True, help="Print the parts of a recording instead of rules.")
+async def suggestions(
+    context: Context,
+    *,
+    duration_s: float | None,
+    record: str | None,
+    traffic: Sequence["Recording"],
+    follows: bool,
+) -> Result[dict[str, Any]]:
+    """Watch the project's connections, and print the least rules for 'plait apply'.
+
+    Without --for it watches until Ctrl-C, unless it has only --traffic. Dropped packets get no rules.
+    """
+    from plait.features.suggest.recording import merged
+
+    if record is not None or (follows and traffic):
+        raise click.UsageError("--follow and the API keep no recording: leave out --record and --traffic")
+    if follows:
+        if context.is_for_people:
+            raise click.UsageError("--follow prints data for programs: add -o json")
+        await _watch(
+            context,
+            math.inf if duration_s is None else duration_s,
+            lambda part: context.send(
+                Result(msgspec.json.decode(msgspec.json.encode(part)), is_streamed=True)
+            ),
+        )
+        return Result({}, is_streamed=True)
+    if (duration_s or 0) > LONGEST_S or not (duration_s or traffic):
+        raise click.UsageError(f"a request needs --traffic, --follow, or --for of up to {LONGEST_S:g}s")
+    parts = list(traffic)
+    if duration_s:
+        await _watch(context, duration_s, parts.append)
+    return _result(merged(parts))
+
+
+async def _watch(context: Context, lasts_s: float, send: Callable[["Recording"], None]) -> None:
+    from plait.features.suggest.recorder import record
+
+    context.refuse_missing_store()
+    await context.refuse_unknown_project()
+    await record(context.intent, lasts_s, send)
+
+
+def _result(recording: "Recording") -> Result[dict[str, Any]]:
+    from plait.features.suggest.rules import Suggestion
+
+    suggestion = Suggestion(recording)
+    return Result({"x-notes": suggestion.notes(), **suggestion.document}, suggestion.lines())
+
+
+class _Suggest(OperationCommand):
+    """The command, which watches here or through the API's server."""
+
+    def perform(self, session: Session, values: dict[str, Any]) -> int:
+        if values["follows"]:
+            return super().perform(session, values)
+        return _suggest(
+            session, values, lambda lasts_s, send: session.run(lambda _: _watch(session, lasts_s, send))
+        )
+
+    def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
+        from plait.features.suggest.recording import decoded
+
+        def watch(lasts_s: float, send: Callable[["Recording"], None]) -> None:
+            def take(output: Output) -> None:
+                if not output.is_error and output.data.strip() != b"{}":
+                    send(decoded(output.data, "the server's answer"))
+
+            limit = [f"--for={lasts_s:.3f}"] if math.isfinite(lasts_s) else []
+            call(["suggest", "--follow", "--output=json", *limit], take)
+
+        if ctx.params["follows"]:
+            return call()
+        ctx.obj.files.named.clear()  # The recordings stay on this machine.
+        return _suggest(ctx.obj, ctx.params, watch)
+
+
+def _suggest(session: Session, values: dict[str, Any], watch: Watch) -> int:
+    if session.form == "name":
+        raise click.UsageError("rules are a file: choose -o table, json or yaml")
+    kept, lasts_s = _KeptRecording(values["record"], values["traffic"]), values["duration_s"]
+    if lasts_s is None:
+        lasts_s = 0 if values["traffic"] and values["record"] is None else math.inf
+    deadline, watched_until = time.time() + lasts_s, 0.0
+    is_failing = False
+
+    def add(part: "Recording") -> None:
+        nonlocal watched_until, is_failing
+        if is_failing:
+            part.lost_s, is_failing = max(0, part.began - watched_until), False
+        watched_until = part.ended
+        session.activity = f"watching: {len(kept.add(part).connections)} kinds of connections; Ctrl-C ends"
+
+    with suppress(KeyboardInterrupt):
+        while lasts_s > 0:
+            try:
+                watch(lasts_s, add)
+                break
+            except (StoreError, IntentError, click.ClickException) as error:
+                if not watched_until or isinstance(error, click.FileError):
+                    raise
+                if not is_failing:
+                    session.remark(f"warning: the recording is interrupted, trying again: {error}")
+                is_failing = True
+                time.sleep(RETRY_S)
+                lasts_s = deadline - time.time()
+    if kept.recording is None:
+        raise click.UsageError("nothing was recorded: give a longer --for, or --traffic")
+    kept.recording.lost_s += max(0, time.time() - watched_until) if is_failing else 0
+    result = _result(kept.add())
+    session.send(result)
+    for note in result.value["x-notes"]:
+        session.remark(note)
+    return 0
+
+
+class _KeptRecording:
+    """A recording, whose file is replaced whole after each part, so that it survives a crash."""
+
+    def __init__(self, file: str | None, earlier: Sequence["Recording"]) -> None:
+        from plait.features.suggest.recording import decoded, merged
+
+        self._path, parts = None if file is None else Path(file).resolve(), list(earlier)
+        if self._path is not None and self._path.exists():
+            if not self._path.is_file():
+                raise click.UsageError(f"--record {file!r} is not a regular file: name one")
+            try:
+                content = self._path.read_bytes()
+            except OSError as error:
+                raise click.FileError(str(file), error.strerror) from None
+            if content and (own := decoded(content, str(file))) not in parts:
+                parts.append(own)
+        self.recording = merged(parts) if parts else None
+
+    def add(self, *parts: "Recording") -> "Recording":
+        from plait.features.suggest.recording import merged
+
+        self.recording = merged(filter(None, (self.recording, *parts)))
+        if self._path is not None:
+            try:
+                replace_file(self._path, msgspec.json.encode(self.recording), mode=0o600)
+            except OSError as error:
+                raise click.FileError(str(self._path), error.strerror) from None
+        return self.recording
+
+
+suggest = _Suggest(suggestions)
+API = ApiExtension(
+    [Resource("POST", P + "/suggestions", suggestions, without=("record",), only_reads=True)], "events"
+)

@@ -1,0 +1,185 @@
+"""An observation as parts of a recording.
+
+Rule 1: a sample waits a moment, for the drop that may follow it and for the name of a new container.
+Rule 2: a deleted port stays known for a while, because samples arrive after it has gone.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import aclosing, suppress
+
+from plait.features.observe.inquiry import Inquiry, inquire
+from plait.features.suggest.edges import Edge, Kind, Node, is_host_name, members_of, node_of
+from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording
+from plait.intent import Intent
+from plait.model import domains
+from plait.model.codec import decode
+from plait.model.entities import Port
+from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
+from plait.model.policy import Direction, Protocol
+from plait.store import keys
+from plait.store.api import StoreError
+from plait.store.follow import Changes, Full, follow
+from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_SYN
+
+PART_S, WAIT_S, NAMING_S, REMEMBERED_S = 2.0, 2.0, 15.0, 60.0
+
+
+async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], None]) -> None:
+    """Observe for a time, and send a part every few seconds. Raises IntentError, StoreError."""
+    async with inquire(intent.store, intent.project, Filter()) as inquiry:
+        recorder, deadline = Recorder(intent, inquiry), time.monotonic() + lasts_s
+        following = asyncio.create_task(recorder.follow_ports())
+        try:
+            send(await recorder.part())
+            while (now := time.monotonic()) < deadline:
+                while time.monotonic() < min(deadline, now + PART_S):
+                    await inquiry.receive(min(deadline, now + PART_S))
+                if following.done():
+                    following.result()
+                send(await recorder.part())
+            send(await recorder.last_part())
+        except asyncio.CancelledError:
+            with suppress(StoreError):
+                send(await recorder.last_part())
+            raise
+        finally:
+            following.cancel()
+            await asyncio.wait([following])
+
+
+class Recorder:
+    """Turns the reports of an inquiry into parts."""
+
+    def __init__(self, intent: Intent, inquiry: Inquiry) -> None:
+        self._intent = intent
+        self._inquiry = inquiry
+        self._ports: dict[str, Port] = {}
+        self._deleted_at: dict[str, float] = {}
+        self._waiting: list[tuple[float, Sample]] = []
+        self._counted = Counter[str]()
+        self._reporting: set[str | None] = set()
+        self._ended = time.time()
+
+    async def follow_ports(self) -> None:
+        async with aclosing(follow(self._intent.store, keys.PORTS)) as events:
+            async for event in events:
+                if isinstance(event, Full):
+                    for key, value in event.items.items():
+                        self._take(key, value)
+                elif isinstance(event, Changes):
+                    for change in event.changes:
+                        self._take(change.key, change.value)
+
+    def _take(self, key: str, value: bytes | None) -> None:
+        if value is None:
+            self._deleted_at[key.rpartition("/")[2]] = time.monotonic()
+        elif (port := decode(Port, value)).project == self._intent.project:
+            self._ports[port.id] = port
+
+    async def last_part(self) -> Recording:
+        await self._inquiry.reach(Stage.END)
+        return await self.part(wait_s=0, naming_s=0)
+
+    async def part(self, *, wait_s: float = WAIT_S, naming_s: float = NAMING_S) -> Recording:
+        """Return all that is new since the last part. Raises StoreError."""
+        inquiry, now = self._inquiry, time.monotonic()
+        for id in [id for id, at in self._deleted_at.items() if now - at > REMEMBERED_S]:
+            self._ports.pop(id, None)
+            del self._deleted_at[id]
+        self._reporting.update(inquiry.answering)
+        part = Recording(project=self._intent.project, began=self._ended, ended=time.time())
+        await self._add_endpoints(part)
+        self._ended, part.watched_s = part.ended, max(0, part.ended - part.began)
+        hosts = {each.host for each in self._ports.values()}
+        part.silent_s = {each: 0.0 for each in inquiry.interrupted if each in hosts}
+        part.silent_s |= {each: part.watched_s for each in inquiry.silent if each in hosts}
+        totals = Counter({"dropped packets": inquiry.drops.total(), "samples over the rate": inquiry.missed})
+        missed, self._counted = totals - self._counted, totals
+        self._waiting += ((now, sample) for _, sample in inquiry.samples)
+        inquiry.samples.clear()
+        waiting, self._waiting = self._waiting, []
+        dropped = {_packet(each) for _, each in waiting if each.verdict is Verdict.DROP}
+        for at, sample in waiting:
+            ports = [self._ports.get(end.port or "") for end in (sample.source, sample.destination)]
+            is_named = all(each is None or _is_named(each) for each in ports)
+            # The receiver's verdict follows the sender's, unless the receiver is outside.
+            is_final = (sample.cause.direction is Direction.INGRESS) == (ports[1] is not None)
+            if (
+                sample.verdict is Verdict.DROP
+                or not is_final
+                or (not ports[1] and _packet(sample) in dropped)
+            ):
+                continue
+            if now - at < (wait_s if is_named else naming_s):
+                self._waiting.append((at, sample))
+            elif is_named:
+                part.connections += _connections(sample, *ports)
+            else:
+                missed["connections of containers without a name yet"] += 1
+        part.missed = dict(missed)
+        return part
+
+    async def _add_endpoints(self, part: Recording) -> None:
+        groups = await self._intent.groups.list()
+        networks = {each.id: each.name for each in await self._intent.networks.list()}
+        stateless = {each.id for each in groups if not each.stateful}
+        named = [each for each in self._ports.values() if _is_named(each)]
+        running = {node_of(each) for each in named if each.id not in self._deleted_at}
+        ports = [each for each in named if each.id not in self._deleted_at or node_of(each) not in running]
+        unclosable = {
+            node_of(each)
+            for each in ports
+            if each.host not in self._reporting or not each.security or stateless.intersection(each.groups)
+        }
+        network_of = {node_of(each): networks.get(each.network, each.network) for each in ports}
+        members = members_of(ports, {each.id: each.name for each in groups}, {})
+        part.groups = {each.name: each.containers for each in groups}
+        part.endpoints = [
+            Endpoint(each, network_of[at], at not in unclosable) for at, each in members.items()
+        ]
+
+
+def _is_named(port: Port) -> bool:
+    """Whether a port has its lasting name: Docker's have a provisional one until they are inspected."""
+    is_provisional = port.name.startswith("docker-") or (port.name == port.id and port.device is not None)
+    return port.workload is not None or not is_provisional
+
+
+def _packet(sample: Sample) -> object:
+    source, destination = sample.source, sample.destination
+    return sample.protocol, source.address, source.number, destination.address, destination.number
+
+
+def _connections(sample: Sample, sender: Port | None, receiver: Port | None) -> Iterator[Connection]:
+    """Yield a sample's connection; in both directions if it was open already and its ports tell nothing."""
+    try:
+        protocol = Protocol(sample.protocol.replace("icmpv6", "icmp"))
+    except ValueError:
+        return  # ARP and ND need no rule.
+    source, destination = sample.source, sample.destination
+    client, server = source.number or 0, destination.number or 0
+    is_ping = sample.icmp_type in (ECHO_REQUEST, ECHO_REQUEST_V6)
+    if (protocol is Protocol.ICMP and not is_ping) or (protocol.has_ports and not server):
+        return
+    outside = tuple(end.address for end, port in ((source, sender), (destination, receiver)) if port is None)
+    is_open = protocol is Protocol.TCP and not sample.tcp_flags & TCP_SYN
+    is_guessed = is_open and sample.cause.reason is Reason.NO_GROUP and not server < EPHEMERAL[0] <= client
+    origin = Node(Kind.ADDRESS, source.address) if sender is None else node_of(sender)
+    targets = list(_outside(destination)) if receiver is None else [node_of(receiver)]
+    edges = [(Edge(origin, each, protocol.value, (server, server)), client) for each in targets]
+    if is_guessed and destination.domain is None:
+        edges.append((Edge(targets[0], origin, protocol.value, (client, client)), server))
+    for edge, number in edges:
+        guessed_from = number if is_guessed else 0
+        yield Connection(edge, 6 if ":" in source.address else 4, 1, sample.time, outside, guessed_from)
+
+
+def _outside(end: End) -> Iterator[Node]:
+    """Yield the name of a server, and its address too where a rule for that name would not open it."""
+    if end.domain is not None:
+        yield Node(Kind.DOMAIN, end.domain)
+    if end.domain is None or not is_host_name(end.domain) or not domains.is_public(end.address):
+        yield Node(Kind.ADDRESS, end.address)

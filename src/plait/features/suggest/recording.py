@@ -1,0 +1,184 @@
+"""A recording of a project's connections. Pure.
+
+Rule 1: the size depends on the kinds of connections, not on their number or on the time.
+Rule 2: a connection that does not fit is counted as missed.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.features.suggest.edges import INTERNET, Edge, Kind, Member, Node
+from plait.intent.errors import counted
+from plait.model import checks, domains
+from plait.model.checks import Invalid
+from plait.model.policy import Protocol
+
+MAX_CONNECTIONS, MAX_OF_NODE, MAX_ENDPOINTS = 20_000, 2_000, 10_000
+MAX_CLIENTS, MAX_EPHEMERAL, MAX_ADDRESSES = 32, 8, 8
+EPHEMERAL = (32768, 65535)
+Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
+
+
+class Connection(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The connections of an edge in one IP version. `addresses`: some of its outside end.
+
+    `guessed_from`: the source port of a connection that was open already, so its direction is a guess.
+    """
+
+    edge: Edge
+    version: Literal[4, 6]
+    count: int
+    last: Seconds
+    addresses: tuple[str, ...] = ()
+    guessed_from: int = 0
+
+    def __post_init__(self) -> None:
+        Protocol(self.edge.protocol)
+        checks.in_range(self.edge.ports[0], 0, self.edge.ports[1], "port")
+        checks.in_range(self.edge.ports[1], 0, EPHEMERAL[1], "port")
+        for each in self.addresses:
+            checks.ip(each)
+
+
+class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A member in its latest state. `can_close`: its host has reported, and it can join stateful groups."""
+
+    member: Member
+    network: str
+    can_close: bool = True
+
+
+class Recording(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    """`groups`: the containers that each group names. `silent_s`: the time without reports, by host.
+
+    `missed`: the numbers of all that was seen and not recorded, by a description of it.
+    """
+
+    format: Literal[1] = 1
+    project: str
+    began: Seconds
+    ended: Seconds
+    watched_s: Seconds = 0
+    lost_s: Seconds = 0
+    silent_s: dict[str, Seconds] = {}
+    missed: dict[str, int] = {}
+    groups: dict[str, tuple[str, ...]] = {}
+    endpoints: list[Endpoint] = []
+    connections: list[Connection] = []
+
+
+def decoded(content: bytes, file: str) -> Recording:
+    """Raises Invalid."""
+    try:
+        return msgspec.json.decode(content, type=Recording)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        problem = f"{file!r} is not a recording ({str(error)[:200]})"
+        raise Invalid(f"{problem}: name a file of 'plait suggest --record'") from None
+
+
+def merged(recordings: Iterable[Recording]) -> Recording:
+    """Return one recording for several of one project. Raises Invalid."""
+    parts = sorted(recordings, key=lambda each: each.ended)
+    if len(projects := sorted({each.project for each in parts})) > 1:
+        raise Invalid(f"the recordings are of the projects {projects[0]!r} and {projects[1]!r}: use one's")
+    whole = Recording(project=projects[0], began=min(each.began for each in parts), ended=parts[-1].ended)
+    missed = Counter[str]()
+    for part in parts:
+        whole.watched_s = min(whole.watched_s + part.watched_s, max(0, whole.ended - whole.began))
+        whole.lost_s += part.lost_s
+        whole.silent_s |= {host: whole.silent_s.get(host, 0) + each for host, each in part.silent_s.items()}
+        whole.groups |= part.groups
+        missed.update(part.missed)
+    whole.endpoints = _endpoints(each for part in parts for each in part.endpoints)
+    known, sizes = {each.member.node for each in whole.endpoints}, Counter[Node]()
+    for each in _joined(_generalised(_joined(each for part in parts for each in part.connections))):
+        inside = [end for end in (each.edge.source, each.edge.destination) if not end.is_outside]
+        has_room = len(whole.connections) < MAX_CONNECTIONS and known.issuperset(inside)
+        if inside and has_room and sizes[inside[0]] < MAX_OF_NODE:
+            sizes[inside[0]] += 1
+            whole.connections.append(each)
+        else:
+            missed["connections beyond the limits of a recording"] += each.count
+    whole.missed = dict(+missed)
+    return whole
+
+
+def _endpoints(states: Iterable[Endpoint]) -> list[Endpoint]:
+    found = {each.member.node: each for each in states}
+    return list(found.values())[:MAX_ENDPOINTS]
+
+
+def _joined(connections: Iterable[Connection]) -> list[Connection]:
+    found: dict[tuple[Edge, int], Connection] = {}
+    for each in connections:
+        if (known := found.get((each.edge, each.version))) is not None:
+            each = replace(
+                each,
+                count=known.count + each.count,
+                last=max(known.last, each.last),
+                addresses=tuple(dict.fromkeys((*known.addresses, *each.addresses)))[:MAX_ADDRESSES],
+                guessed_from=known.guessed_from and each.guessed_from,
+            )
+        found[each.edge, each.version] = each
+    return list(found.values())
+
+
+def _generalised(connections: list[Connection]) -> Iterator[Connection]:
+    """Fold many public clients into the internet, and many ephemeral ports into their range.
+
+    A guessed direction is left out if its source port is known as a server's.
+    """
+    servers = {_server(each.edge) for each in connections if not each.guessed_from}
+    clients, ports = Counter[object](), defaultdict[object, set[tuple[int, int]]](set)
+    for edge in (each.edge for each in connections if not each.guessed_from):
+        if edge.ports[0] >= EPHEMERAL[0]:
+            ports[edge.source, edge.destination, edge.protocol].add(edge.ports)
+    for each in connections:
+        edge = each.edge
+        if each.guessed_from and (edge.source, edge.protocol, (each.guessed_from,) * 2) in servers:
+            continue
+        used = ports[edge.source, edge.destination, edge.protocol]
+        if edge.ports[0] >= EPHEMERAL[0] and (len(used) > MAX_EPHEMERAL or EPHEMERAL in used):
+            edge = replace(edge, ports=EPHEMERAL)
+        if is_public_client(each):
+            clients[_server(edge)] += 1
+            edge = replace(edge, source=INTERNET) if clients[_server(edge)] > MAX_CLIENTS else edge
+        yield replace(each, edge=edge)
+
+
+def _server(edge: Edge) -> object:
+    return edge.destination, edge.protocol, edge.ports
+
+
+def is_public_client(connection: Connection) -> bool:
+    return connection.edge.source.kind is Kind.ADDRESS and any(map(domains.is_public, connection.addresses))
+
+
+def time_text(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def duration_text(seconds: float) -> str:
+    """Like "2d3h" or "45s"."""
+    minutes, rest = divmod(round(seconds), 60)
+    amounts = zip((minutes // 1440, minutes // 60 % 24, minutes % 60, rest), "dhms", strict=True)
+    return "".join(f"{amount}{unit}" for amount, unit in amounts if amount) or "0s"
+
+
+def coverage(recording: Recording) -> Iterator[str]:
+    """Yield the time that was watched, and all that is known to be missing."""
+    yield (
+        f"watched project {recording.project} for {duration_text(recording.watched_s)}, from "
+        f"{time_text(recording.began)} to {time_text(recording.ended)}: "
+        f"{counted(sum(each.count for each in recording.connections), 'connection')}"
+    )
+    if recording.lost_s:
+        yield f"missed: {duration_text(recording.lost_s)} without the store or the server"
+    for host, seconds in sorted(recording.silent_s.items()):
+        yield f"missed: host {host} did not report for at least {duration_text(seconds)}"
+    yield from (f"not recorded: {what}: {count}" for what, count in sorted(recording.missed.items()))

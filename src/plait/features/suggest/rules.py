@@ -1,0 +1,134 @@
+"""A recording as a manifest with the least rules, each with a comment on its connections. Pure."""
+
+import json
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Network
+from typing import Any
+
+from msgspec.structs import replace
+
+from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
+from plait.features.suggest.recording import Connection, Recording, coverage, is_public_client, time_text
+from plait.intent.errors import counted, some
+from plait.operations.yaml_text import to_yaml
+
+_OF_PLAIT = "plait-"
+
+
+class Suggestion:
+    """`document`: the manifest. `lines`: the same with comments."""
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        self._nodes = nodes_of([each.member for each in recording.endpoints], recording.groups)
+        self._comments: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+        self._notes: list[str] = []
+        self.document: dict[str, Any] = {"groups": {}}
+        self._add_groups()
+        self._add_rules()
+
+    def _add_groups(self) -> None:
+        recording = self._recording
+        open_groups = {
+            self._nodes[each.member.node].group for each in recording.endpoints if not each.can_close
+        }
+        for each in sorted(recording.endpoints, key=lambda each: self._nodes[each.member.node].group):
+            own, node = each.member.node, self._nodes[each.member.node]
+            group = self.document["groups"].setdefault(node.group, {})
+            if others := [name for name in each.member.groups if name != node.group]:
+                self._comments[node.group, ""].append(f"{own.name} also has the rules of {', '.join(others)}")
+            if node.kind is Kind.GROUP:
+                group |= {"containers": list(named)} if (named := recording.groups.get(node.group)) else {}
+            elif own.kind is Kind.CONTAINER:
+                group.setdefault("containers", []).append(own.name)
+            elif each.can_close:
+                port = {"network": each.network, "groups": [node.group]}
+                self.document.setdefault("ports", {})[own.name] = port
+            if node.group not in open_groups and not node.group.startswith(_OF_PLAIT):
+                group |= {"isolated": True, "ingress": "deny", "egress": "deny", "rules": []}
+            elif node.kind is not Kind.GROUP:
+                group |= {"isolated": True, "ingress": "allow"}
+            if not each.can_close:
+                self._notes.append(f"not closed: {own.name} was not observed, or can't have stateful rules")
+
+    def _add_rules(self) -> None:
+        edges: defaultdict[Edge, list[Connection]] = defaultdict(list)
+        for each in self._recording.connections:
+            source = INTERNET if is_public_client(each) else self._folded(each.edge.source)
+            edges[replace(each.edge, source=source, destination=self._folded(each.edge.destination))].append(
+                each
+            )
+        for edge, connections in sorted(edges.items(), key=lambda each: each[0]):
+            if not (rules := list(allowing(edge))):
+                self._notes.append(f"no rule can name {_seen(edge, connections)}")
+            for name, _, fields in rules:
+                if (listed := self.document["groups"][name].get("rules")) is None:
+                    continue
+                if self._comments.get((name, fields["name"])):
+                    fields["name"] += f"-{len(listed)}"
+                listed.append({field: str(value) for field, value in fields.items()})
+                self._comments[name, fields["name"]].append(_seen(edge, connections))
+                if "addresses" in fields:
+                    self.document.setdefault("addresses", {INTERNET.name: _public_prefixes()})
+
+    def _folded(self, node: Node) -> Node:
+        return self._nodes.get(node) or Node(node.kind, node.name)
+
+    def notes(self) -> list[str]:
+        """Return the time that was watched, and all that is missing from the rules."""
+        return [*coverage(self._recording), *self._notes]
+
+    def lines(self) -> Iterator[str]:
+        yield from map(_comment, self.notes())
+        yield "groups:" if self.document["groups"] else "groups: {}"
+        for name, group in self.document["groups"].items():
+            yield from (f"  {_comment(each)}" for each in self._comments[name, ""])
+            settings = {field: value for field, value in group.items() if field != "rules" or not value}
+            yield from textwrap.indent(to_yaml({name: settings}), "  ").split("\n")
+            yield from ["    rules:"] if group.get("rules") else ()
+            for rule in group.get("rules", ()):
+                yield from (f"    {_comment(each)}" for each in self._comments[name, rule["name"]])
+                yield f"    - {{{', '.join(f'{field}: {_scalar(value)}' for field, value in rule.items())}}}"
+        if "ports" in self.document:
+            yield from to_yaml({"ports": self.document["ports"]}).split("\n")
+        if "addresses" in self.document:
+            yield from ("addresses:", "  # All addresses but private ones, which containers have.")
+            yield from textwrap.wrap(
+                f"{INTERNET.name}: {json.dumps(_public_prefixes())}",
+                110,
+                initial_indent="  ",
+                subsequent_indent="    ",
+            )
+
+
+def _seen(edge: Edge, connections: Sequence[Connection]) -> str:
+    text = (
+        f"{edge.source.name} -> {edge.destination.name} {f'{edge.protocol} {edge.ports_text}'.strip()}: "
+        f"{counted(sum(each.count for each in connections), 'connection')}, "
+        f"last at {time_text(max(each.last for each in connections))}"
+    )
+    if edge.source == INTERNET:
+        text += f", from {some('address', list({one for each in connections for one in each.addresses}))}"
+    return text + (
+        "; open already, so the direction is a guess" if all(c.guessed_from for c in connections) else ""
+    )
+
+
+def _comment(text: str) -> str:
+    """Return one line of printable ASCII, so that no name can end the comment."""
+    return "# " + "".join(each if " " <= each <= "~" else ascii(each)[1:-1] for each in text)
+
+
+def _scalar(text: str) -> str:
+    is_plain = text.isascii() and text.replace("-", "").replace(".", "").isalnum()
+    return text if is_plain and (text.isdigit() or to_yaml(text) == text) else json.dumps(text)
+
+
+def _public_prefixes() -> list[str]:
+    found = [IPv4Network("0.0.0.0/0")]
+    for private in (each for each in PRIVATE if isinstance(each, IPv4Network)):
+        around = next(each for each in found if private.subnet_of(each))
+        found = [*(each for each in found if each != around), *around.address_exclude(private)]
+    return [*map(str, sorted(found)), "64:ff9b::/96", "2000::/3"]

@@ -1,0 +1,178 @@
+"""Checking the expectations of files against the project as the files would leave it.
+
+Rule 1: a name means every group, container, port and service that has it, and all their endpoints.
+Rule 2: `reaches` holds if all packets pass between all endpoints, in one IP version. `never` holds if no
+packet passes between any of them.
+Rule 3: an unknown name is an error, because nothing would ever reach a typo.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import product
+from typing import NamedTuple
+
+from plait.manifest.kinds.expectations import ExpectationObject, ExpectedEnd, parse_end
+from plait.manifest.plan.changes import Expectation
+from plait.manifest.plan.traffic import BITS
+from plait.manifest.plan.verdicts import Party, ProjectJudge, Ruling, packets_of
+from plait.manifest.text.reading import BlankKey, Statement, suggestion
+from plait.model import checks, domains
+from plait.model.checks import Invalid
+from plait.model.policy import Protocol
+from plait.model.services import Backend, Service
+from plait.model.topology import span
+
+INTERNET = "internet"
+
+
+class _Target(NamedTuple):
+    """A party, and the packets that it gets: a service changes their port."""
+
+    party: Party
+    protocol: Protocol
+    ports: tuple[int, int] | None
+
+
+def is_expectation(statement: Statement | BlankKey) -> bool:
+    return isinstance(statement, Statement) and isinstance(statement.object, ExpectationObject)
+
+
+def checked(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> Iterator[Expectation]:
+    """Yield the result for each source and destination of the expectations. Raises Misstated."""
+    for statement in statements:
+        if not isinstance(statement, Statement) or not isinstance(
+            stated := statement.object, ExpectationObject
+        ):
+            continue
+        if not stated.from_ or not (stated.reaches or stated.never):
+            raise statement.place.error("nothing is expected: write 'from', and 'reaches' or 'never'")
+        claims = (
+            *(("reaches", each, _unreached) for each in stated.reaches),
+            *(("never reaches", each, _reached) for each in stated.never),
+        )
+        for source, (verb, target, fault_of) in product(stated.from_, claims):
+            try:
+                failure = fault_of(judge, *_ends(judge, parse_end(source), parse_end(target)))
+            except Invalid as error:
+                raise statement.error(error) from None
+            place = f"{statement.place.file}:{statement.place.line}"
+            yield Expectation(place=place, text=f"{source} {verb} {target}", failure=failure)
+
+
+def _unreached(judge: ProjectJudge, sources: Sequence[Party], targets: Sequence[_Target]) -> str | None:
+    """Return a connection that does not pass, unless all do in one IP version."""
+    failures = []
+    for version in BITS:
+        if rulings := list(_rulings(judge, sources, targets, version)):
+            failure = next((f"{text}: {each.reason}" for text, each in rulings if not each.passes), None)
+            if failure is None:
+                return None
+            failures.append(failure)
+    return next(iter(failures), "they have no addresses of one IP version, or no backend serves that port")
+
+
+def _reached(judge: ProjectJudge, sources: Sequence[Party], targets: Sequence[_Target]) -> str | None:
+    """Return a connection that passes, if one does."""
+    rulings = (each for version in BITS for each in _rulings(judge, sources, targets, version))
+    return next((f"{text} passes" for text, each in rulings if each.passes), None)
+
+
+def _rulings(
+    judge: ProjectJudge, sources: Sequence[Party], targets: Sequence[_Target], version: int
+) -> Iterator[tuple[str, Ruling]]:
+    """Yield the verdicts in an IP version that both sides have, each behind the text of its connection."""
+    sources = [each for each in sources if _concerns(each, version)]
+    targets = [each for each in targets if _concerns(each.party, version)]
+    if any(each.of_version(version) for each in sources) and any(
+        each[0].of_version(version) for each in targets
+    ):
+        for source, (target, protocol, ports) in product(sources, targets):
+            for each in judge.rulings(source, target, packets_of(protocol, ports, version), version):
+                yield f"{source.name} -> {target.name} ({each.packet})", each
+
+
+def _concerns(party: Party, version: int) -> bool:
+    """Whether a party counts in an IP version: an endpoint does even if it lacks such an address."""
+    return bool(party.of_version(version)) or not _is_outside(party)
+
+
+def _is_outside(party: Party) -> bool:
+    return any(each.port is None for each in party.places)
+
+
+def _ends(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> tuple[list[Party], list[_Target]]:
+    """Return the parties of two ends. Raises Invalid."""
+    sources = [each.party for each in _targets(judge, source)]
+    if any(place.domain for each in sources for place in each.places):
+        raise _unknown(judge, source)
+    targets = _targets(judge, target)
+    if any(map(_is_outside, sources)) and any(_is_outside(each.party) for each in targets):
+        raise Invalid(f"{source.name} and {target.name} are both outside: name one end in the project")
+    if target.name == INTERNET and any(_is_outside(each.party) for each in targets):
+        named = judge.named(domains.ANY_NAME)[1:]
+        targets += (_Target(each, target.protocol, target.ports) for each in named)
+    return sources, targets
+
+
+def _targets(judge: ProjectJudge, end: ExpectedEnd) -> list[_Target]:
+    services = [each for each in judge.entities.own(Service) if each.name == end.name]
+    services = services if end.kind in ("", "service") else []
+    parties = list(_inside(judge, end))
+    if not parties and not services:
+        parties = _by_address(judge, end)
+    direct = (_Target(each, end.protocol, end.ports) for each in parties)
+    return [*direct, *(target for each in services for target in _backends(judge, each, end))]
+
+
+def _inside(judge: ProjectJudge, end: ExpectedEnd) -> Iterator[Party]:
+    kind, name = end.kind, end.name
+    if kind in ("", "group") and (group := judge.groups.get(name)) is not None:
+        members = judge.endpoints(each for each in judge.ports.values() if group.id in each.groups)
+        members += (judge.stand_in(each) for each in group.containers if not judge.containers[each])
+        yield from members or [judge.stand_in(name, [name])]
+    if kind in ("", "container") and name in judge.containers:
+        yield from judge.endpoints(judge.containers[name]) or [judge.stand_in(name)]
+    if kind in ("", "port") and (port := judge.ports.get(name)) is not None:
+        is_container = kind == "" and port.workload is not None and port.namespace is not None
+        beside = (
+            each
+            for each in judge.ports.values()
+            if (each.host, each.namespace) == (port.host, port.namespace)
+        )
+        yield from judge.endpoints(beside if is_container else [port])
+
+
+def _backends(judge: ProjectJudge, service: Service, end: ExpectedEnd) -> Iterator[_Target]:
+    ids = {each.port for each in judge.entities.all(Backend) if each.service == service.id}
+    first, last = end.ports or (0, 0xFFFF)
+    for party in judge.endpoints(each for each in judge.ports.values() if each.id in ids):
+        for port in service.ports:
+            if end.protocol in (Protocol.ANY, port.protocol) and first <= port.number <= last:
+                yield _Target(party, port.protocol, (port.target, port.target))
+
+
+def _by_address(judge: ProjectJudge, end: ExpectedEnd) -> list[Party]:
+    """Return the parties of an address, a prefix, a DNS name or the internet. Raises Invalid."""
+    if not end.kind:
+        if end.name == INTERNET:
+            return judge.internet()
+        with suppress(Invalid):
+            prefix = span(str(checks.prefix(end.name)))
+            ports = [each for each in judge.ports.values() if any(prefix.covers(span(ip)) for ip in each.ips)]
+            return judge.endpoints(ports) or judge.within(prefix)
+        with suppress(Invalid):
+            return judge.named(domains.domain(end.name))
+    raise _unknown(judge, end)
+
+
+def _unknown(judge: ProjectJudge, end: ExpectedEnd) -> Invalid:
+    known = (
+        *judge.groups,
+        *judge.containers,
+        *judge.ports,
+        *judge.entities.names(Service).values(),
+        INTERNET,
+    )
+    way_out = suggestion(end.name, set(known) - {end.name}) or "describe it, or correct the name"
+    kinds = end.kind or "group, container, port or service"
+    return Invalid(f"there is no {kinds} {end.name!r} in the files or the project: {way_out}")

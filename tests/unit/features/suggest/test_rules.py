@@ -1,0 +1,81 @@
+"""A recording becomes rules that pass it and nothing else; expectations and replays judge them."""
+
+import pytest
+from tests.unit.manifest.stores import apply, project, revision
+
+from plait.features.suggest.edges import Edge, Kind, Member, Node
+from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording, merged
+from plait.features.suggest.replay import replay
+from plait.features.suggest.rules import Suggestion
+from plait.intent import PortSpec
+from plait.manifest.applying import Applier, Unexpected, validate
+from plait.manifest.text.reading import read
+
+WEB, DB, VISITOR = (Node(Kind.CONTAINER, f"shop/{each}") for each in ("web", "db", "visitor"))
+EXPECT = """
+expect:
+  - {from: shop/web, reaches: ["shop/db:5432"], never: ["shop/db:22", "other.example:443"]}
+  - {from: shop/visitor, never: [shop/db, shop/web, internet]}
+"""
+
+
+def seen(source: Node, destination: Node, port: int, *addresses: str) -> Connection:
+    return Connection(Edge(source, destination, "tcp", (port, port)), 4, 1, 5, addresses)
+
+
+def recording(*connections: Connection) -> Recording:
+    endpoints = [Endpoint(Member(node=each), "net") for each in (WEB, DB, VISITOR)]
+    return Recording(project="default", began=0, ended=9, endpoints=endpoints, connections=list(connections))
+
+
+SHOP = recording(
+    seen(WEB, DB, 5432),
+    seen(WEB, Node(Kind.DOMAIN, "api.example.com"), 443, "203.0.113.1"),
+    seen(Node(Kind.ADDRESS, "203.0.113.9"), WEB, 80, "203.0.113.9"),
+)
+RULES = "\n".join(Suggestion(SHOP).lines())
+
+
+async def test_suggested_rules_meet_expectations_without_a_store() -> None:
+    wrong = "  - {from: shop/web, never: internet}\n  - {from: internet, never: shop/web}"
+    report = await validate(read([("rules.yaml", RULES + EXPECT + wrong)], "default"), "default")
+    assert [bool(each["failure"]) for each in report["expectations"]] == [False] * 6 + [True] * 2
+
+
+async def test_running_containers_join_and_leave_groups_and_a_failed_expectation_changes_nothing() -> None:
+    intent = await project({"networks": {"net": {"subnets": ["10.0.0.0/24"]}}})
+    for name in ("web", "db"):
+        await intent.ports.create(PortSpec(network="net", name=name, workload=f"shop/{name}"))
+    before = await revision(intent)
+    with pytest.raises(Unexpected, match="shop/web reaches shop/db:5432"):
+        await apply(intent, RULES.replace("port: 5432", "port: 5433") + EXPECT, force=True)
+    assert await revision(intent) == before
+    await apply(intent, RULES + EXPECT)
+    assert list((await intent.groups.members("shop-db")).values()) == ["db"]
+    await apply(intent, {"groups": {"shop-db": {"containers": []}}})
+    assert await intent.groups.members("shop-db") == {}
+
+
+@pytest.mark.parametrize(("port", "cut"), [(5432, []), (5433, ["shop/db"])])
+async def test_a_replay_names_the_connections_that_rules_cut(port: int, cut: list[str]) -> None:
+    statements = read([("rules.yaml", RULES.replace("port: 5432", f"port: {port}"))], "default")
+    plan = await Applier(await project(), statements).plan()
+    assert [each["destination"] for each in replay([SHOP], plan.before, plan.after())[0]] == cut
+
+
+def test_a_name_from_the_wire_stays_in_its_comment() -> None:
+    name = Node(Kind.DOMAIN, "x\n\u2028\x85ports: {evil: {network: net}}")
+    text = "\n".join(Suggestion(recording(seen(WEB, name, 443, "203.0.113.1"))).lines())
+    assert [line[0] for line in text.splitlines() if "evil" in line] == ["#"]
+
+
+def test_merged_recordings_fold_ephemeral_ports_and_public_clients() -> None:
+    clients = (f"203.0.113.{each}" for each in range(200))
+    whole = merged(
+        [
+            recording(*(seen(WEB, DB, port) for port in range(40000, 40100))),
+            recording(*(seen(Node(Kind.ADDRESS, each), WEB, 80, each) for each in clients)),
+        ]
+    )
+    assert whole.connections[0].edge.ports == EPHEMERAL
+    assert (len(whole.connections), sum(each.count for each in whole.connections)) == (34, 300)
