@@ -11,7 +11,6 @@ The loop pauses before each pass but the first, and never ends by itself. A loop
 in it, and calls `succeeded` when the stream works.
 """
 
-import logging
 import random
 from collections.abc import Callable
 from time import monotonic
@@ -81,6 +80,8 @@ class Retry:
     @property
     def level(self) -> int:
         """The log level for a failed attempt: a warning only once, until an attempt succeeds."""
+        import logging  # Listings import this module, and start faster without it.
+
         return logging.DEBUG if self._attempts else logging.WARNING
 
     def is_new(self, reason: str) -> bool:

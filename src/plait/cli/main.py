@@ -14,7 +14,6 @@ import os
 import sys
 from collections.abc import Sequence
 from operator import itemgetter
-from pathlib import Path
 
 import click
 
@@ -171,14 +170,16 @@ def main() -> None:
 
 def _report_membership(args: Sequence[str]) -> None:
     """Print the faults of this host's membership in a cluster, except before the commands that fix them."""
-    folder = Path(CLUSTER_FILE).parent
-    if not any(os.path.exists(folder / each) for each in ("unfinished", "etcd.env", "cluster.toml")):
+    folder = os.path.dirname(CLUSTER_FILE)
+    if not any(os.path.exists(f"{folder}/{each}") for each in ("unfinished", "etcd.env", "cluster.toml")):
         return
     is_fix = args[:1] == ["cluster"] and args[1:2] not in (["status"], ["token"])
     if args and not is_fix and args[0] != "doctor":
+        from pathlib import Path
+
         from plait.cluster.local_faults import faults
 
-        for problem, remedy in faults(folder):
+        for problem, remedy in faults(Path(folder)):
             click.echo(f"plait: warning: {problem}: {remedy}", err=True)
 
 

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
@@ -48,7 +47,7 @@ class Session(Context):
         self.project_option: str | None = None
         self.output_option: str | None = None
         self.socket_option: str | None = None
-        self._files: dict[Path, dict[str, Any]] | None = None
+        self._files: dict[str, dict[str, Any]] | None = None
 
     @cached_property
     def files(self) -> "Files":
@@ -65,6 +64,8 @@ class Session(Context):
     def bundle(self) -> "Recording | None":
         if not self.store_url.startswith(BUNDLE_SCHEME):
             return None
+        from pathlib import Path
+
         from plait.diagnose.bundle.archive import Recording
 
         return Recording(Path(self.store_url.removeprefix(BUNDLE_SCHEME)))
@@ -205,8 +206,8 @@ class Session(Context):
         """Return a value of the configuration files, which other programs may share with us, and its file."""
         if self._files is None:
             named = os.environ.get("PLAIT_CONFIG")
-            paths = [Path(named)] if named else [Path(CLUSTER_FILE), Path(CONFIG_FILE)]
-            self._files = {path: _read(path) for path in paths if named or path.exists()}
+            paths = [named] if named else [CLUSTER_FILE, CONFIG_FILE]
+            self._files = {path: _read(path) for path in paths if named or os.path.exists(path)}
         for path, found in self._files.items():
             value = found.get(name)
             if value is not None and not isinstance(value, kind):
@@ -214,16 +215,18 @@ class Session(Context):
                     f"{name} = {value!r} in {path} is not a valid {kind.__name__}: correct it"
                 )
             if value is not None:
-                return value, str(path)
+                return value, path
         return None, "default"
 
 
-def _read(path: Path) -> dict[str, Any]:
+def _read(file: str) -> dict[str, Any]:
     """Return the options in a file. Refuse unknown ones as the agent does, if they resemble settings."""
     from difflib import get_close_matches
+    from pathlib import Path
 
     from plait.agent.options.option import ConfigError, read_toml
 
+    path = Path(file)
     try:
         found = read_toml(path)
         others = [name for name in found if name not in SETTINGS]

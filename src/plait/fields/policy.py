@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
-from plait.intent.policy.groups import isolated_among
+from plait.intent.policy.isolation import isolated_among
 from plait.intent.policy.labels import labels, other_side_text, ports_text
 from plait.model import checks, spelling
 from plait.model.policy import Action, AddressGroup, Group, Logged, Rule

@@ -5,7 +5,7 @@ import re
 from collections.abc import Sized
 from contextlib import suppress
 from functools import lru_cache
-from socket import AF_INET, AF_INET6, inet_pton
+from _socket import AF_INET, AF_INET6, inet_pton  # `socket` would delay each command by 3 ms.
 
 IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -16,9 +16,9 @@ _RULE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,98}\Z")
 _WORKLOAD = re.compile(r"[\w.-]{1,250}(/[\w.-]{1,250})?\Z", re.ASCII)
 _DEVICE = re.compile(r"[^\s/:\0]{1,15}\Z")
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\Z")
-_MAC = re.compile(r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}")
+_MAC = r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}"
 """As Linux, Windows, routers and hypervisors print it: 02:00:00:00:00:01, 02-00-…, 0200.0000.0001, 0:1c:…"""
-_NO_TEXT = re.compile("[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]")
+_NO_TEXT = "[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]"
 """Control characters, line breaks, and the marks that reverse the direction of the text after them."""
 _CANONICAL_MAC = re.compile(r"(?!00:00:00:00:00:00)[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 
@@ -58,14 +58,19 @@ def title(value: str) -> str:
     """A title for people: one line of text, which need not be unique; "" means no title."""
     if len(value) > MAX_TITLE:
         raise Invalid(f"title {value[:40]!r} is not one line of at most {MAX_TITLE} characters: shorten it")
-    if control := _NO_TEXT.search(value):
+    if control := _no_text(value):
         raise Invalid(f"title {value[:40]!r} is not one line of text: remove the character {control[0]!r}")
     return value
 
 
 def is_title(value: str) -> bool:
     """Whether a text can be a title."""
-    return len(value) <= MAX_TITLE and not _NO_TEXT.search(value)
+    return len(value) <= MAX_TITLE and not _no_text(value)
+
+
+def _no_text(value: str) -> re.Match[str] | None:
+    # Compiling the pattern would delay each command by 2 ms.
+    return None if value.isprintable() else re.search(_NO_TEXT, value)
 
 
 def rule_name(value: str) -> str:
@@ -109,7 +114,7 @@ def mac(value: str) -> str:
     if _CANONICAL_MAC.fullmatch(value):
         return value  # the form that all records have
     text = value.strip().lower()
-    if not _MAC.fullmatch(text):
+    if not re.fullmatch(_MAC, text):
         raise Invalid(f"MAC {value!r} is not six bytes in hex: write it like 02:00:00:00:00:01")
     parts = re.split("[:-]", text)
     digits = "".join(each.zfill(2) for each in parts) if len(parts) == 6 else re.sub("[.:-]", "", text)

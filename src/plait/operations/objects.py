@@ -262,7 +262,7 @@ class Collection(Generic[E, R]):
         read: Callable[..., Awaitable[list[E]]] | None = None,
         network: str = "",
     ) -> None:
-        """Declare `list`. `read` returns the objects of a project or of all, if that needs only the store.
+        """Declare `list`. `read` returns the objects of a project or of all, and imports less than `Intent`.
 
         `network` is the help of `--network`, if the objects are in networks; `read` then takes that keyword.
         """
@@ -275,7 +275,7 @@ class Collection(Generic[E, R]):
 
         work = list_options(of)(list_)
         work = object_option("--network", help=network)(work) if network else work
-        declare = self._operations.operation("list", *lines, help=help, only_reads_store=read is not None)
+        declare = self._operations.operation("list", *lines, help=help, only_reads_store=True)
         declare(work).value_type = GenericAlias(list, self._row)
 
     def plain_show(self, help: str, *lines: str) -> None:

@@ -3,7 +3,6 @@
 The text consists of values, too: sentences and tables. Only the CLI lays them out.
 """
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -147,6 +146,8 @@ def text_of(value: Any) -> str:
 
 def to_json(value: Any, *, indent: int | None = 2) -> str:
     """Return JSON with every visible character as it is, and the others escaped."""
+    import json  # Tables start faster without it.
+
     text = json.dumps(value, indent=indent, ensure_ascii=False)
     if text.replace("\n", "").isprintable():
         return text

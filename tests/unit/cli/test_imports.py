@@ -7,16 +7,18 @@ import sys
 from tests.unit.cli.conftest import Cli
 
 LISTS = ("network", "subnet", "port", "group", "service", "addresses", "host")
+LISTS += ("router", "floating", "published", "mirror", "chain", "function")
 
 PROGRAM = """
 import json, sys
 from plait.cli.main import run
+COSTLY = ("asyncio", "_hashlib", "logging")
 code = run(["network", "list"])
 plait = {name: module for name, module in sys.modules.items() if name.startswith("plait.")}
 first = sorted(name for name, module in plait.items() if not hasattr(module, "__path__"))
 assert code == 0
 assert all(run([kind, "list"]) == 0 for kind in json.loads(sys.argv[1]))
-print(json.dumps([first, [name for name in ("asyncio", "_hashlib") if name in sys.modules]]), file=sys.stderr)
+print(json.dumps([first, [name for name in COSTLY if name in sys.modules]]), file=sys.stderr)
 """
 
 INTENT = {

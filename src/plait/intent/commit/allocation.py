@@ -8,7 +8,6 @@ Rule 3: all claims are read only at the end of the space, or when a whole run of
 once for all numbers of a request.
 """
 
-import asyncio
 import random
 from collections.abc import Callable, Iterable, Sequence
 
@@ -52,6 +51,8 @@ class NumberSearch:
     ) -> None:
         """`name`: the cursor's; `claims`: prefix of all; `key` and `number`: to and from a claim's key."""
         self._store = store
+        import asyncio  # Listings import this module, and start faster without it.
+
         self._space = space
         self._claims = claims
         self._key = key

@@ -9,7 +9,6 @@ Rule 2: on the host uplink, a number that is claimed for other addresses of the 
 private link. The host's kernel then decides whether its addresses are free.
 """
 
-import asyncio
 import random
 import re
 from collections.abc import Iterable, Sequence
@@ -178,6 +177,8 @@ class PublishedPorts(NamedObjects[Publication]):
         try:
             await in_flight(reversed(list(portions(wanted, _TOGETHER))), commit)
         except Exception:
+            import asyncio  # Listings import this module, and start faster without it.
+
             await asyncio.shield(self.unpublish_all([each.id for each in made]))
             raise
         return sorted(made, key=lambda each: each.number)

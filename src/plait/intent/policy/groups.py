@@ -27,6 +27,7 @@ from plait.intent.errors import InUse, NotFound, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject, NamedObjects
+from plait.intent.policy.isolation import MEMBERS_RULE, isolated_among, members_rule
 from plait.intent.policy.rules import Rules
 from plait.intent.ports.known_groups import refuse_mixed
 from plait.intent.ports.port_spec import check_policy
@@ -46,12 +47,10 @@ from plait.model.policy import (
     Rule,
 )
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Reader, Store, Write
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store, Write
 from plait.store.kinds import all_kinds, records_of_all
-from plait.store.reads import as_read, decode_all, portions, read_all, read_item, read_objects
+from plait.store.reads import as_read, decode_all, portions, read_item, read_objects
 
-MEMBERS_RULE = "members"
-"""The rule of a group that lets its members reach each other."""
 _WRITES_OF_A_PORT = 3
 """Its record, its projection, its seat."""
 _PORTS_AT_ONCE = (MAX_COMMIT_OPS - 1) // _WRITES_OF_A_PORT
@@ -98,7 +97,7 @@ class Groups(NamedObjects[Group]):
                 restrict_dns=restrict_dns,
                 containers=named,
             )
-            rules = [] if isolated else [_members_rule(names.new_id(group.id), group.id)]
+            rules = [] if isolated else [members_rule(names.new_id(group.id), group.id)]
             compares, writes = born(records_of_all((group, *rules)))
             # Rules refer to groups and address groups by id alone.
             return Plan(group, (KeyAt(keys.address_group(group.id), ABSENT), *compares), writes)
@@ -237,24 +236,6 @@ async def group_called(store: Store, id: str) -> str:
         return await names.describe_port(store, id.removeprefix(PERSONAL).encode())
     item = await read_item(store, keys.group(id))
     return f"group {id}" if item is None else f"group {decode(Group, item.value).name!r}"
-
-
-async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
-    """Return the ids of those groups that lack the rule that lets their members reach each other."""
-    claims = {keys.name(Rule.kind, each.id, MEMBERS_RULE): each.id for each in groups}
-    found = await read_all(store, list(claims))
-    wanted = [keys.rule(claims[key], item.value.decode()) for key, item in found.items()]
-    joined = {each.group for each in await read_objects(store, Rule, wanted) if joins_members(each)}
-    return {each.id for each in groups} - joined
-
-
-def joins_members(rule: Rule) -> bool:
-    """Return whether it is the rule that a group has unless it is isolated."""
-    return rule.name == MEMBERS_RULE and rule == _members_rule(rule.id, rule.group)
-
-
-def _members_rule(id: str, group: str) -> Rule:
-    return Rule(id=id, name=MEMBERS_RULE, group=group, direction=Direction.INGRESS, remote_group=group)
 
 
 class Members(InProject):

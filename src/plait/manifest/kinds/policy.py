@@ -13,7 +13,7 @@ from plait.fields.policy import AddressGroupFields, GroupFields
 from plait.fields.table import REQUIRED, option, settings_of, stated
 from plait.intent import Intent
 from plait.intent.policy.connections import GROUP, PORT, PairPolicy, pair_policy
-from plait.intent.policy.groups import MEMBERS_RULE, joins_members
+from plait.intent.policy.isolation import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
 from plait.manifest.kinds.endpoints import PortObject

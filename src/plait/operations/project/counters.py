@@ -1,13 +1,15 @@
 """Counters of rules and of ports on this host, as its agent reads them from the switch."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from plait.fields.policy import RuleRow
 from plait.operations.operation import Context
 from plait.operations.results import Columns, Row
+
+if TYPE_CHECKING:
+    from plait.fields.policy import RuleRow
 
 RULE_COLUMNS = Columns(
     ("name", "direction", "action", "priority", "family", "protocol", "ports", "other_side", "log"),
@@ -23,7 +25,7 @@ def with_counters(columns: Columns) -> Columns:
     return columns._replace(always=(*columns.always, "packets", "bytes"))
 
 
-async def counted(context: Context, rules: Sequence[RuleRow]) -> list[RuleRow]:
+async def counted(context: Context, rules: "Sequence[RuleRow]") -> "list[RuleRow]":
     """Return rows of rules with `packets` and `bytes`, which are None if this host lacks the rule.
 
     Raises ClickException when no agent answers.

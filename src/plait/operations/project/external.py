@@ -205,7 +205,7 @@ published = Operations(
 )
 
 
-@published.operation("list", "plait published list --host h1")
+@published.operation("list", "plait published list --host h1", only_reads_store=True)
 @object_option("--host", help="Only ports that are published on this host.")
 @list_options(PUBLISHED_LIST)
 async def list_(listed: Listing, host: str | None) -> Result[list[PublishedRow]]:

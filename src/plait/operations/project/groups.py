@@ -13,7 +13,6 @@ from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
-from plait.operations.project.ports import warn_of_lost_groups
 from plait.operations.results import Block, Columns, Details, Result, Table
 
 LIST = ListOf(
@@ -109,6 +108,8 @@ async def add(
     context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
 ) -> Result[batch.Counts]:
     """Add ports to a security group, effective at once."""
+    from plait.operations.project.ports import warn_of_lost_groups
+
     added = await context.intent.members.add(group, _PORTS.named(ports, lines))
     warn_of_lost_groups(context, added, [group])
     return _PORTS.counted({"group": group, "added": len(added)})

@@ -18,7 +18,6 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.entities import ATTACHED_DEVICE, Port, PortState
-from plait.model.view.autoconfiguration import replaced
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import (
@@ -197,6 +196,8 @@ async def _by_name_or_address(intent: Intent, ref: str) -> Port:
 
 
 async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str]:
+    from plait.model.view.autoconfiguration import replaced
+
     instead = replaced(port.mac, port.ips, learned)
     subnets = {each.id: each.name for each in await intent.subnets.list(port.network)} if instead else {}
     return [missing_address(port, address, made, subnets) for address, made in instead.items()]

@@ -84,7 +84,7 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Rout
     return await ROUTERS.named(context, await context.intent.routers.create(name, **settings))
 
 
-@router.operation("list", "plait router list")
+@router.operation("list", "plait router list", only_reads_store=True)
 @list_options(LIST)
 async def list_(listed: Listing) -> Result[list[ListedRouter]]:
     """List the project's routers."""
