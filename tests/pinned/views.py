@@ -11,6 +11,7 @@ from tests.trace.scenes import direct_scene, outside_scene
 
 from plait.apps.taps import DROPS
 from plait.features.domains.view import DomainAddress
+from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
@@ -72,6 +73,7 @@ def _learned(view: View) -> list[Change]:
         *(Change(type(each), each.id, each) for each in with_ids),
         Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE)),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
+        Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
         Change(Throttle, web.id, Throttle(web.id, True, (OwnMeter(1, 5000, 10, 20),))),

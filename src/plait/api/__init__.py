@@ -7,6 +7,7 @@ server.py            sockets, TLS, start and stop
 app.py               all routes
 rest/                requests to invocations, results to responses; OpenAPI
 http.py              the steps that all requests share
+websocket.py         the same steps for the WebSockets of features
 running/             an operation with the caller's view of the store
 live.py              topology and events, from one watch for all clients
 rights.py            the rights of each role

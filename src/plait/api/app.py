@@ -10,8 +10,9 @@ from typing import Any
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import Route
+from starlette.routing import BaseRoute, Route, WebSocketRoute
 
+from plait import features
 from plait.api import protocol
 from plait.api.access.audit import AuditLog
 from plait.api.access.authentication import Authenticator
@@ -32,6 +33,7 @@ from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import RestOperation
 from plait.api.running.job import OperationRunner, Terminals
+from plait.api.websocket import SocketEndpoint, refuse_plain_request
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
 from plait.store.api import Store
@@ -62,6 +64,7 @@ class Api:
         self._authenticator = Authenticator(store, rate)
         self._live = LiveTopology(store)
         self._operations = [RestOperation(each) for each in RESOURCES]
+        self._websockets = [handler(settings, store, audit) for handler in features.WEBSOCKETS]
 
     async def run(self) -> None:
         """Follow the store, for ever."""
@@ -81,9 +84,14 @@ class Api:
         paths[f"{ROOT}/topology"] = {"GET": self._topology}
         paths[f"{ROOT}/problems"] = {"GET": self._problems}
         paths[f"{ROOT}/events"] = {"GET": self._events}
-        routes = [
+        paths.update({each.path: {"GET": refuse_plain_request} for each in self._websockets})
+        routes: list[BaseRoute] = [
             Route(path, PathEndpoint(methods, self._authenticator, anonymous, self.stopping))
             for path, methods in paths.items()
+        ]
+        routes += [
+            WebSocketRoute(each.path, SocketEndpoint(each, self._authenticator, anonymous, self.stopping))
+            for each in self._websockets
         ]
         routes += [Route(f"{ROOT}/openapi.json", self._openapi), *_page()]
         app = Starlette(routes=routes, exception_handlers={404: _unknown_path, Exception: _fault})

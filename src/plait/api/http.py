@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Any, TypeVar, cast
 
 import msgspec
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import ClientDisconnect, HTTPConnection, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
@@ -62,7 +62,7 @@ class PathEndpoint:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
-        text, address = _token(request), _address(request)
+        text, address = _token(request), client_address(request)
         with suppress(ClientDisconnect), ExitStack() as stack:
             token = None
             try:
@@ -112,7 +112,7 @@ def is_encrypted(request: Request) -> bool:
     return request.scope["scheme"] == "https" or _forwarded(request, "X-Forwarded-Proto").lower() == "https"
 
 
-def _address(request: Request) -> str:
+def client_address(request: HTTPConnection) -> str:
     """Return the client's address, also behind a proxy."""
     if request.client is None:
         return "socket"
@@ -122,12 +122,12 @@ def _address(request: Request) -> str:
         return request.client.host
 
 
-def _forwarded(request: Request, header: str) -> str:
+def _forwarded(request: HTTPConnection, header: str) -> str:
     """Return the entry that a proxy on this machine appended to a header; earlier ones are the client's.
 
     Only a port without TLS has such a proxy, because `--no-tls` listens on loopback alone.
     """
-    if request.client is None or request.scope["scheme"] != "http":
+    if request.client is None or request.scope["scheme"] not in ("http", "ws"):
         return ""
     return ",".join(request.headers.getlist(header)).rpartition(",")[2].strip()
 
@@ -137,10 +137,17 @@ def _method(request: Request) -> str:
     return "GET" if request.method == "HEAD" else request.method
 
 
+def bearer_token(request: HTTPConnection) -> str | None:
+    """Return the token in the header `Authorization`; None without that header."""
+    if (header := request.headers.get("Authorization")) is None:
+        return None
+    scheme, _, text = header.partition(" ")
+    return text.strip() if scheme.lower() == "bearer" else ""
+
+
 def _token(request: Request) -> str | None:
-    if (header := request.headers.get("Authorization")) is not None:
-        scheme, _, text = header.partition(" ")
-        return text.strip() if scheme.lower() == "bearer" else ""
+    if (text := bearer_token(request)) is not None:
+        return text
     is_signing_out = request.method == "DELETE" and request.scope["path"] == SESSION
     return request.cookies.get(COOKIE) if _method(request) == "GET" or is_signing_out else None
 

@@ -29,9 +29,16 @@ def check_call(caller: Caller, resource: Resource, project: str | None) -> None:
         raise Forbidden(
             f"'plait {resource.command}' is for admins, token {caller.name!r} is a {caller.role}", _ASK
         )
-    if caller.role is Role.READER and not resource.is_safe:
+    check = check_project if resource.is_safe else check_writer
+    check(caller, project if resource.is_of_project else None)
+
+
+def check_writer(caller: Caller, project: str | None) -> None:
+    """Raise Forbidden unless `caller` may change `project`."""
+    if caller.role is Role.READER:
         raise Forbidden(f"token {caller.name!r} may only read", f"{_ASK} for a member's token")
-    check_project(caller, project if resource.is_of_project else None)
+    if caller.role is not Role.ADMIN:
+        check_project(caller, project)
 
 
 def check_project(caller: Caller, project: str | None) -> None:

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import h11
 import structlog
 import uvicorn
 from starlette.types import ASGIApp
@@ -18,6 +19,7 @@ from plait.api.access.audit import AuditLog
 from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
 from plait.api.running.job import Terminals
+from plait.api.websocket import MAX_MESSAGE_BYTES
 from plait.cluster import certificates
 from plait.cluster.files import write
 from plait.input_file import load_key_pair
@@ -88,7 +90,11 @@ class _Server(uvicorn.Server):
         config = uvicorn.Config(
             app,
             http=_Connection,
-            ws="none",
+            ws="wsproto",
+            ws_max_size=MAX_MESSAGE_BYTES,
+            ws_per_message_deflate=False,
+            # Under back-pressure a pong waits behind the data, and uvicorn would take the client for dead.
+            ws_ping_interval=None,
             lifespan="off",
             log_config=None,
             access_log=False,
@@ -117,6 +123,10 @@ class _Connection(H11Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._timer.cancel()
         super().connection_lost(exc)
+
+    def handle_websocket_upgrade(self, event: h11.Request) -> None:
+        self._timer.cancel()
+        super().handle_websocket_upgrade(event)
 
     def _check(self, answered: object) -> None:
         if self.cycle is answered:

@@ -29,7 +29,7 @@ from plait.features import FeatureKey, load
 from plait.model.view.records import KeyKind
 
 _CHAIN, _MIRROR = FeatureKey("chain"), FeatureKey("mirror")
-_RESOLVED = FeatureKey("resolved address")
+_RESOLVED, _FORWARD = FeatureKey("resolved address"), FeatureKey("forward")
 
 WAYS_TO_ENDPOINTS = (
     App(4, "resolve", "station", resolve.endpoint),
@@ -104,6 +104,7 @@ APPS: tuple[App, ...] = (
     App(43, "DNS answers", "station", host_services.dns_answers, is_local=True),
     App(65, "answers to checks", "backends of port", host_services.checks),
     App(70, "metadata", "station", load("metadata.flows:endpoint"), is_local=True),
+    App(77, "forwarded replies", _FORWARD, load("forward.flows:replies")),
     App(61, "gateway hosts", "router", gateway_hosts.router),
     App(62, "peers", "switch", transport.bfd),
     App(160, "tunnel probes", "switch", transport.probes),
@@ -141,7 +142,7 @@ OBSERVING: tuple[App, ...] = (
 _IN_ORDER: tuple[KeyKind, ...] = (
     *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
-    *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED),
+    *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED, _FORWARD),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from plait.agent.options.config import Config
     from plait.agent.options.option import FeatureOptions
     from plait.api.resource import ApiExtension
+    from plait.api.websocket import SocketHandler
     from plait.apps import PortTap
     from plait.diagnose.extension import Diagnosis, ObjectOverview
     from plait.features.chains.intent import Chains, Functions
@@ -89,6 +90,8 @@ OPTIONS: "Hook[type[FeatureOptions]]" = Hook("options:OPTIONS")
 """Options of the agent."""
 API: "Hook[ApiExtension]" = Hook("operations:API")
 """REST resources, and the changes that only admins may make."""
+WEBSOCKETS: "Hook[type[SocketHandler]]" = Hook("api:HANDLER")
+"""A path of the API that takes WebSockets."""
 MANIFEST: "Hook[Sequence[Placed[type[ManifestObject]]]]" = Hook("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
 PORT_FIELDS: "Hook[type[AnnexFields]]" = Hook("manifest:PORT_FIELD")
@@ -174,6 +177,19 @@ FEATURES = (
             Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),
         ),
         label="plait.http",
+    ),
+    Feature(
+        "forward",
+        (RECORDS, VIEW, PARTS, WEBSOCKETS),
+        (
+            Command(
+                "forward",
+                "Forward a local TCP port to a container or service.",
+                _ACCESS,
+                before="qos",
+                before_in_heading="floating",
+            ),
+        ),
     ),
     Feature("encryption", (PARTS,)),
     Feature("direct", (PARTS,)),

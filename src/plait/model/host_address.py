@@ -49,16 +49,16 @@ def resolver_of(network: Network, subnet: Subnet) -> str | None:
     return subnet.resolver or (subnet.gateway if network.physical is None else None)
 
 
-def checked_from(address: str, network: Network, subnets: Iterable[Subnet], service: Service) -> str:
+def checked_from(address: str, network: Network, subnets: Iterable[Subnet], service: Service | None) -> str:
     """Return the source address of health checks for the backend at `address`.
 
     That is the address of the subnet's resolver. Without one it is an address of the service that is on the
     endpoint's link, so that the reply needs no route; else a link-local address.
     """
-    at = span(address)
+    at, of_service = span(address), () if service is None else service.addresses
     for subnet in subnets:
         if span(subnet.prefix).covers(at):
-            own = (each.address for each in service.addresses if each.subnet == subnet.id)
+            own = (each.address for each in of_service if each.subnet == subnet.id)
             found = resolver_of(network, subnet) or next(own, None)
             if found is not None:
                 return found

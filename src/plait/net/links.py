@@ -223,6 +223,13 @@ def states() -> dict[str, LinkState]:
     return dict(_state(body) for kind, body in found if kind == _RTM_NEWLINK)
 
 
+def macs() -> set[str]:
+    """Return the MACs of all devices here. Raises OSError."""
+    found = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, _LINK.pack(0, 0, 0, 0, 0))
+    devices = (dict(attributes(body[_LINK.size :])) for kind, body in found if kind == _RTM_NEWLINK)
+    return {fields[_IFLA_ADDRESS].hex(":") for fields in devices if _IFLA_ADDRESS in fields}
+
+
 def aliases(prefix: str) -> dict[str, str]:
     """Return the devices whose names begin with `prefix`, and their aliases (empty: none). Raises OSError."""
     found = {}

@@ -25,16 +25,20 @@ class ApiServer:
 
 
 @contextmanager
-def api_server(store_url: str, folder: Path, *options: str) -> Iterator[ApiServer]:
+def api_server(
+    store_url: str, folder: Path, *options: str, namespace: str | None = None
+) -> Iterator[ApiServer]:
     """Serve a store at a free port of loopback inside the block. Raises LabError.
 
-    Each of `options` is one word, like `--rate=1`, and replaces an earlier one of its name.
+    Each of `options` is one word, like `--rate=1`, and replaces an earlier one of its name. `namespace`: the
+    network namespace to run in.
     """
     log = folder / "server.log"
     usual = ["--listen=127.0.0.1:0", f"--store={store_url}", f"--state-dir={folder}"]
     usual += [f"--unix={folder}/api.sock", f"--socket={folder}/agent.sock"]
     chosen = {each.partition("=")[0]: each for each in (*usual, *options)}
     command = [sys.executable, "-m", "plait.cli.main", "api", *chosen.values()]
+    command[:0] = ("ip", "netns", "exec", namespace) if namespace else ()
     with log.open("wb") as file:
         process = subprocess.Popen(command, stderr=file, env=own_modules.environment())
 

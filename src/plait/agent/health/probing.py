@@ -56,12 +56,15 @@ class HealthProbe(msgspec.Struct, frozen=True):
 
 def open_sockets(probes: Sequence[HealthProbe]) -> list[socket.socket | None]:
     """Open one socket for each probe in the calling thread's namespace; None where that fails."""
-    return [_open(probe) for probe in probes]
+    return [
+        open_socket(probe.source, socket.SOCK_DGRAM if probe.check is Check.UDP else socket.SOCK_STREAM)
+        for probe in probes
+    ]
 
 
-def _open(probe: HealthProbe) -> socket.socket | None:
-    is_v6 = ":" in probe.source
-    kind = socket.SOCK_DGRAM if probe.check is Check.UDP else socket.SOCK_STREAM
+def open_socket(source: str, kind: socket.SocketKind) -> socket.socket | None:
+    """Open a socket with a source address in the calling thread's namespace; None if that fails."""
+    is_v6 = ":" in source
     try:
         opened = socket.socket(socket.AF_INET6 if is_v6 else socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     except OSError:
@@ -74,7 +77,7 @@ def _open(probe: HealthProbe) -> socket.socket | None:
                 opened.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         else:
             opened.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
-        opened.bind(_bound(probe.source))
+        opened.bind(_bound(source))
     except OSError:
         opened.close()
         return None

@@ -1,13 +1,13 @@
 """The audit log: one line of JSON for each request that changed something, or tried to.
 
 The file is opened for each request, before anything changes. So it can be rotated by renaming it, and a
-request is refused if its line can't be kept.
+request is refused if its line can't be kept. A request that outlasts a rotation goes into the new file.
 """
 
 import json
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -87,6 +87,8 @@ class AuditEntry:
     project: str | None
     command: Sequence[str]
     commits: list[tuple[Revision | None, list[Edit]]] = field(default_factory=list)
+    details: dict[str, Any] = field(default_factory=dict)
+    """Further fields of the line, with their values at the end of the request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +118,9 @@ class AuditLog:
             raise
         finally:
             line = _line(entry, failure)
+            with suppress(Unavailable):
+                earlier, descriptor = descriptor, self.open()
+                os.close(earlier)
             try:
                 with os.fdopen(descriptor, "ab") as file:
                     file.write(line.encode() + b"\n")
@@ -135,6 +140,7 @@ def _line(entry: AuditEntry, failure: str | None) -> str:
             "command": [word[:_LONGEST_WORD] for word in entry.command[:_MOST_WORDS]],
             "error": failure and failure[:_LONGEST_WORD],
             "changes": [_change(edit, revision) for revision, edits in entry.commits for edit in edits],
+            **msgspec.to_builtins(entry.details),
         }
     )
 

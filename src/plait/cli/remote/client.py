@@ -4,8 +4,8 @@ import os
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from ipaddress import ip_address
 from pathlib import Path
 from typing import NamedTuple
@@ -20,7 +20,7 @@ from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
 
 DEFAULT_PORT = 7951
-_CONNECT_S = 10.0
+CONNECT_S = 10.0
 _LONGEST_PROBLEM = 1 << 16
 
 
@@ -64,10 +64,8 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
         ctx = line.parse()
     except click.exceptions.Exit as helped:
         return helped.exit_code
-    if session.store_option or session.socket_option:
+    if not uses_server(session):
         return None
-    if os.environ.get("PLAIT_STORE"):
-        raise click.ClickException("PLAIT_SERVER and PLAIT_STORE are both set: unset one of them")
 
     def call(words: Sequence[str] = args, take: Callable[[Output], None] = _print) -> int:
         with session.progress(ctx):
@@ -76,6 +74,15 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
             )
 
     return line.command.forward(ctx, call)
+
+
+def uses_server(session: Session) -> bool:
+    """Return whether a command goes to the server that PLAIT_SERVER names. Raises ClickException."""
+    if session.store_option or session.socket_option or not os.environ.get("PLAIT_SERVER"):
+        return False
+    if os.environ.get("PLAIT_STORE"):
+        raise click.ClickException("PLAIT_SERVER and PLAIT_STORE are both set: unset one of them")
+    return True
 
 
 def _print(output: Output) -> None:
@@ -106,18 +113,16 @@ def send(call: Call) -> Iterator[Output | Exit]:
         body = msgspec.json.encode(call)
     except UnicodeEncodeError as error:
         raise click.UsageError(f"{error.object!r} is not UTF-8: correct it") from None
-    url = _url()
-    headers = {"Content-Type": "application/json", **_authorization()}
+    url = server_url()
+    headers = {"Content-Type": "application/json", **authorization()}
     with closing(_connect(url)) as connection:
         try:
             # A server that refuses a large request closes early; its response has the reason.
             with suppress(BrokenPipeError):
-                connection.request(
-                    "POST", ("" if url.scheme == "unix" else url.path.rstrip("/")) + PATH, body, headers
-                )
+                connection.request("POST", path_at(url, PATH), body, headers)
             response = connection.getresponse()
             if response.headers.get_content_type() != "application/x-ndjson":
-                raise _refusal(response)
+                raise refusal(response.status, response.read(_LONGEST_PROBLEM))
             for line in filter(bytes.strip, response):
                 yield msgspec.json.decode(line, type=Output | Exit)
         except (OSError, HTTPException, msgspec.DecodeError):
@@ -135,7 +140,7 @@ def _server() -> str:
     return os.environ["PLAIT_SERVER"].strip()
 
 
-def _url() -> SplitResult:
+def server_url() -> SplitResult:
     """Return the server's URL. A path is a unix socket; a bare host has TLS, and the API's own port."""
     text = _server()
     with suppress(ValueError):
@@ -152,36 +157,53 @@ def _url() -> SplitResult:
     )
 
 
+def address_of(url: SplitResult) -> tuple[str, int]:
+    return url.hostname or "localhost", url.port or {"https": 443, "http": 80}.get(url.scheme, DEFAULT_PORT)
+
+
+def path_at(url: SplitResult, path: str) -> str:
+    """Return a path of the API at the server, which a proxy may serve below a prefix."""
+    return ("" if url.scheme == "unix" else url.path.rstrip("/")) + path
+
+
+def uses_tls(url: SplitResult) -> bool:
+    return url.scheme in ("", "https")
+
+
 def _connect(url: SplitResult) -> HTTPConnection:
-    host, port = (
-        url.hostname or "localhost",
-        url.port or {"https": 443, "http": 80}.get(url.scheme, DEFAULT_PORT),
-    )
-    try:
-        if url.scheme in ("", "https"):
-            connection: HTTPConnection = HTTPSConnection(host, port, timeout=_CONNECT_S, context=_tls())
+    host, port = address_of(url)
+    with connecting():
+        if uses_tls(url):
+            connection: HTTPConnection = HTTPSConnection(host, port, timeout=CONNECT_S, context=tls_context())
         else:
-            connection = HTTPConnection(host, port, timeout=_CONNECT_S)
+            connection = HTTPConnection(host, port, timeout=CONNECT_S)
         if url.scheme == "unix":
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.connect(url.path)
         else:
             connection.connect()
+    connection.sock.settimeout(4 * HEARTBEAT_S)
+    return connection
+
+
+@contextmanager
+def connecting() -> Iterator[None]:
+    """Raise ClickException with the remedy if the block can't connect to the server."""
+    try:
+        yield
     except ssl.SSLCertVerificationError as error:
         raise click.ClickException(
             f"the certificate of {_server()} is refused ({error.verify_message.rstrip('.')}): "
             "set PLAIT_CA to the file that 'plait api' names, and use a host name that the certificate has"
         ) from None
     except (OSError, HTTPException, UnicodeError) as error:
-        reason = getattr(error, "strerror", None) or error
+        reason = getattr(error, "strerror", None) or str(error) or "timed out"
         raise click.ClickException(
             f"server {_server()} does not answer ({reason}): start 'plait api' there, or correct PLAIT_SERVER"
         ) from None
-    connection.sock.settimeout(4 * HEARTBEAT_S)
-    return connection
 
 
-def _tls() -> ssl.SSLContext:
+def tls_context() -> ssl.SSLContext:
     if not (authority := os.environ.get("PLAIT_CA")):
         return ssl.create_default_context()
     try:
@@ -193,7 +215,7 @@ def _tls() -> ssl.SSLContext:
         ) from None
 
 
-def _authorization() -> dict[str, str]:
+def authorization() -> dict[str, str]:
     token = os.environ.get("PLAIT_TOKEN", "").strip()
     if not token and (path := os.environ.get("PLAIT_TOKEN_FILE")):
         try:
@@ -209,13 +231,12 @@ def _authorization() -> dict[str, str]:
     return {"Authorization": f"Bearer {token}"} if token else {}
 
 
-def _refusal(response: HTTPResponse) -> click.ClickException:
+def refusal(status: int, body: bytes) -> click.ClickException:
+    """Return the error for a response that refuses a request."""
     with suppress(msgspec.DecodeError, KeyError):
-        return click.ClickException(
-            str(msgspec.json.decode(response.read(_LONGEST_PROBLEM), type=dict)["detail"])
-        )
+        return click.ClickException(str(msgspec.json.decode(body, type=dict)["detail"]))
     return click.ClickException(
-        f"{_server()} answers with status {response.status}, unlike 'plait api': correct PLAIT_SERVER"
+        f"{_server()} answers with status {status}, unlike 'plait api': correct PLAIT_SERVER"
     )
 
 

@@ -1,0 +1,161 @@
+"""A name as the port that gets one connection. It is resolved for each connection, so it follows changes.
+
+    NAME                      a port or service of the project, by its name or id
+    NAME, NAME.NETWORK        otherwise its DNS name: a container's name, its Compose service, an alias
+    port/NAME, service/NAME   only that kind
+
+An address is no target, so nothing but the project's own endpoints can be reached.
+"""
+
+import random
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from plait.features.forward.records import FORWARDS
+from plait.intent.cluster.host_states import read_hosts
+from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, SoughtName, some
+from plait.intent.lookup import listing, names
+from plait.intent.lookup.suggestions import with_suggestion
+from plait.intent.ports.port_status import read_statuses, state_of
+from plait.intent.services.service_state import read_state
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.entities import LiveHost, Network, Port
+from plait.model.policy import Protocol
+from plait.model.services import Affinity, Service
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.reads import read_objects
+
+_DNS_NAME = re.compile(r"[\w.-]{1,253}", re.ASCII)
+_Kinds = tuple[type[Port] | type[Service], ...]
+_KINDS: dict[str, _Kinds] = {"port": (Port,), "service": (Service,), "svc": (Service,)}
+
+
+class Target(NamedTuple):
+    """TCP port `number` of a port that is up on a host whose agent runs."""
+
+    port: Port
+    number: int
+    host: LiveHost
+
+    def __str__(self) -> str:
+        return f"port {self.port.name!r} on host {self.host.name!r}"
+
+
+async def resolve(store: Store, project: str, name: str, number: int, *, caller: str) -> Target:
+    """Return the target of a connection of `caller`. Raises IntentError, Invalid, StoreError."""
+    found = await _find(store, checks.name(project, "project"), name)
+    ports = [each for each in found if isinstance(each, Port)]
+    if isinstance(service := found[0], Service):
+        number, ports = _backend_number(service, number), await _backends(store, service, caller)
+    refusals = []
+    for port in ports:
+        try:
+            return Target(port, number, await _host_of(store, port))
+        except NotUp as error:
+            refusals.append(error)
+    raise refusals[0]
+
+
+async def _find(store: Store, project: str, text: str) -> Sequence[Port | Service]:
+    """Return one service, or the ports that share a name. Raises NotFound, Ambiguous."""
+    word, slash, name = text.partition("/")
+    kinds, name = (
+        (_KINDS[word.lower()], name) if slash and word.lower() in _KINDS else ((Port, Service), text)
+    )
+    found: list[Port | Service] = []
+    for kind in kinds:
+        with suppress(NotFound, Invalid):
+            thing, _ = await names.resolve(store, kind, project, name)
+            assert isinstance(thing, Port | Service)
+            found.append(thing)
+    if len(found) > 1:
+        raise Ambiguous(f"{name!r} is a port and a service", f"write port/{name} or service/{name}")
+    if found := found or await _by_dns_name(store, project, name.lower().rstrip("."), kinds):
+        return found
+    missing = NotFound(
+        f"there is no {' or '.join(kind.kind for kind in kinds)} {name!r} in project {project!r}",
+        "'plait port list' and 'plait service list' show those that exist",
+        SoughtName(name, [keys.name.prefix(kind.kind, project) for kind in kinds], project),
+    )
+    raise await with_suggestion(store, project, missing)
+
+
+async def _by_dns_name(store: Store, project: str, name: str, kinds: _Kinds) -> list[Port | Service]:
+    """Return those with the name in one network. Raises Ambiguous if networks disagree about the name."""
+    found: dict[str, list[Port | Service]] = {}
+    for network in await listing.networks(store, project):
+        things = await _in_network(store, network, name.removesuffix(f".{network.name.lower()}"))
+        things = [each for each in things if isinstance(each, kinds) and each.project == project]
+        if things:
+            found[network.name] = things
+    if len({frozenset(map(_identity, things)) for things in found.values()}) > 1:
+        raise Ambiguous(f"{name!r} is a name in {some('network', list(found))}", f"write {name}.NETWORK")
+    return next(iter(found.values()), [])
+
+
+async def _in_network(store: Store, network: Network, name: str) -> list[Port | Service]:
+    """Return the service with a DNS name, or else the ports, by their names."""
+    if not _DNS_NAME.fullmatch(name):
+        return []
+    of_services = keys.service_on_network.prefix(network.id)
+    services, ports = await store.snapshots([of_services, keys.called.prefix(network.id, name)])
+    for key, item in services.items.items():
+        if name.encode() in item.value.split():
+            return [*await read_objects(store, Service, [keys.service(key.removeprefix(of_services))])]
+    ids = {key.rpartition("/")[2] for key in ports.items}
+    own = await store.get([names.name_key(Port, network.project, name)])
+    ids |= {item.value.decode() for item in own.items.values()}
+    found = await read_objects(store, Port, [keys.port(network.id, id) for id in ids])
+    return [*sorted(found, key=lambda port: port.name)]
+
+
+def _identity(thing: Port | Service) -> object:
+    """Return a value that the ports of one container share."""
+    return (thing.host, thing.namespace) if isinstance(thing, Port) and thing.namespace else thing.id
+
+
+def _backend_number(service: Service, number: int) -> int:
+    """Return the backends' TCP port behind a service's. Raises IntentError."""
+    targets = {each.number: each.target for each in service.ports if each.protocol is Protocol.TCP}
+    if number not in targets:
+        remedy = f"choose {' or '.join(map(str, targets))}" if targets else "name a port behind it"
+        raise IntentError(f"service {service.name!r} has no TCP port {number}", remedy)
+    return targets[number]
+
+
+async def _backends(store: Store, service: Service, caller: str) -> list[Port]:
+    """Return the healthy backends that are not draining, in a random order by weight. Raises NotUp."""
+    seed = caller if service.affinity is Affinity.CLIENT else random.random()
+    # Rendezvous hashing: with affinity, a caller keeps its backend while others are added and removed.
+    ranks = {
+        random.Random(f"{seed} {each.port.id}").expovariate(each.backend.weight): each.port
+        for each in (await read_state(store, service)).chosen
+        if each.port is not None and each.port.project == service.project
+    }
+    if not ranks:
+        raise NotUp(
+            f"service {service.name!r} has no healthy backend", f"see 'plait service show {service.name}'"
+        )
+    return [ranks[rank] for rank in sorted(ranks)]
+
+
+async def _host_of(store: Store, port: Port) -> LiveHost:
+    """Return the host that can connect to a port now. Raises NotUp."""
+    show = f"see 'plait port show {port.name}'"
+    if port.host is None:
+        raise NotUp(f"port {port.name!r} is on no host", show)
+    where = f"host {port.host!r} of port {port.name!r}"
+    host = next((state for state, _ in await read_hosts(store, [port.host])), None)
+    if host is not None and host.agentless is not None:
+        raise NotUp(f"{where} is driven by a controller", "only hosts with an agent can forward")
+    if host is None or host.live is None or host.health is None:
+        raise NotUp(f"the agent on {where} is not running", "start it")
+    if FORWARDS not in host.live.abilities:
+        raise NotUp(f"the agent on {where} can't forward", "upgrade it, and leave option host_services on")
+    if state_of(port, (await read_statuses(store, [port])).get(port.id), has_agent=True) != "up":
+        raise NotUp(f"port {port.name!r} is not up", show)
+    return host.live
