@@ -65,7 +65,8 @@ _REMEMBERED = 50_000
 class Inquiry:
     """An observation that is in the store. Its methods raise StoreError.
 
-    `samples` arrive with their hosts; the caller removes those that it has used.
+    `samples` arrive with their hosts; the caller removes those that it has used. `saturated`: the hosts that
+    have sent a full report, and so may have left out samples.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class Inquiry:
         self._reports: dict[str, Report] = {}
         self._runs: dict[tuple[str, str], Report] = {}
         self.samples: list[tuple[str, Sample]] = []
+        self.saturated: set[str] = set()
 
     @property
     def answering(self) -> list[str]:
@@ -177,6 +179,8 @@ class Inquiry:
         before = self._runs.get((host, report.run))
         if before is None or before.sequence != report.sequence:
             self.samples += ((host, each) for each in report.samples)
+            if report.samples and len(report.samples) >= self._observation.samples:
+                self.saturated.add(host)
         self._reports[host] = self._runs[host, report.run] = replace(report, samples=())
 
     def _excuse(self, host: HostState) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import time
+import typing
 from contextlib import suppress
 from typing import Any
 
@@ -133,7 +134,7 @@ async def observe(
     )
     form = _Text(context, verdict) if context.is_for_people else _Stream(context) if follows else _Document()
     async with inquire(store, project, filter) as inquiry:
-        observer = _Observer(inquiry, NameCache(store, project), form)
+        observer = Observer(inquiry, NameCache(store, project), form)
         try:
             await observer.run(lasts_s)
         except BaseException:
@@ -143,10 +144,18 @@ async def observe(
         return observer.result()
 
 
-class _Observer:
+class Form(typing.Protocol):
+    """An output format: it takes each row, and makes the result at the end."""
+
+    def add(self, row: HostsRow | FlowRow | DropsRow) -> None: ...
+
+    def end(self, hosts: HostsRow, drops: DropsRow) -> Result[Any]: ...
+
+
+class Observer:
     """Passes the reports of an observation to an output format."""
 
-    def __init__(self, inquiry: Inquiry, names: NameCache, form: "_Text | _Stream | _Document") -> None:
+    def __init__(self, inquiry: Inquiry, names: NameCache, form: Form) -> None:
         self._inquiry = inquiry
         self._names = names
         self._form = form
@@ -159,22 +168,24 @@ class _Observer:
         deadline = time.monotonic() + lasts_s
         try:
             while time.monotonic() < deadline:
-                await self._news()
+                await self.pass_on()
                 await self._inquiry.receive(deadline)
-            await self._last_news()
+            await self.finish()
         except asyncio.CancelledError:
             with suppress(StoreError):
-                await self._last_news()
+                await self.finish()
             raise
 
     def result(self) -> Result[Any]:
         return self._form.end(self._hosts_row(), self._drops_row())
 
-    async def _last_news(self) -> None:
+    async def finish(self) -> None:
+        """Ask the hosts for their last reports, and pass them on."""
         await self._inquiry.reach(Stage.END)
-        await self._news()
+        await self.pass_on()
 
-    async def _news(self) -> None:
+    async def pass_on(self) -> None:
+        """Give the output format the rows of all reports since the last call."""
         if (hosts := (self._inquiry.answering, self._inquiry.silent)) != self._hosts:
             self._hosts = hosts
             self._missed.update(self._inquiry.silent)
