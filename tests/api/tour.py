@@ -128,6 +128,7 @@ USE = (
     Step("trace", "", {"from": "web", "to": "db-1"}, "web"),
     Step("trace --live", "", {"from": "web", "to": "db-1"}, "web"),
     Step("observe", "", {"endpoint": "web", "for": "10ms"}, "silent"),
+    Step("traffic", "", {"for": "10ms"}, "nodes"),
     Step("who", "web", {}, '"port":"web"'),
     Step("events", "", {}, '"web"'),
     Step("host-uplink show", "", {}, '"enabled"'),

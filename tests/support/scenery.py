@@ -12,6 +12,7 @@ from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, Health, LiveHost, Port, PortState, PortStatus
 from plait.model.external import HostSnatAddresses
+from plait.model.observation import OBSERVES
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
@@ -84,7 +85,8 @@ async def _open_shop(shop: Intent) -> None:
 async def start_host(store: Store, number: int, *, switch: str = "ok") -> None:
     """Write the records of a running agent, with the health of its `switch`."""
     name = f"h{number}"
-    live = LiveHost(name=name, vtep=f"198.18.{number // 256}.{number % 256}", uplinks=("office",))
+    vtep = f"198.18.{number // 256}.{number % 256}"
+    live = LiveHost(name=name, vtep=vtep, uplinks=("office",), abilities=(OBSERVES,))
     health = Health(host=name, components=(("switch", switch),))
     await store.commit((), [Put(keys.host(name), encode(live)), Put(keys.health(name), encode(health))])
 

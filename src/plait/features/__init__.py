@@ -217,6 +217,11 @@ FEATURES = (
         (Command("suggest", "Write rules for the traffic that is seen.", _SECURITY, before="connect"),),
     ),
     Feature(
+        "traffic",
+        (API,),
+        (Command("traffic", "Who talks to whom, by group, service and name.", _CHECKS, "events", "events"),),
+    ),
+    Feature(
         "metrics",
         (PARTS,),
         (Command("metrics", "Metrics of this host, for Prometheus.", _CHECKS, "events", "audit"),),
