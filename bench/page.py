@@ -7,7 +7,8 @@ web UI is usable within 1 s, and shows a change within 200 ms.
 
 "Usable" counts from the start of navigation, with an empty cache, TLS and signing in, to the end of the frame
 that has the map. A change counts from before its commit to the end of the frame that shows it, while all
-clients follow. Server, store and browser are real and share the machine; the hosts are only records.
+clients follow. The traffic view gets 500 samples a second, the most that an observation delivers, and all
+are new flows. Server, store and browser are real and share the machine; the hosts are only records.
 """
 
 import argparse
@@ -17,12 +18,14 @@ import tempfile
 import time
 from contextlib import ExitStack, closing
 from http.client import HTTPResponse, HTTPSConnection
+from itertools import cycle, islice
 from pathlib import Path
 
 from playwright.sync_api import Browser, Page, sync_playwright
 from tests.support import scenery
 from tests.support.daemons.api import ApiServer, api_server
 from tests.support.daemons.etcd import EtcdServer
+from tests.support.reports import Reporter
 
 from frame.figures import at_most
 from frame.meters import cpu_s, memory_mb
@@ -30,6 +33,7 @@ from frame.record import Record
 from plait.api.access.tokens import Caller, Role, create
 from plait.lab.frontend import Frontend
 from plait.model.entities import Port, PortState
+from plait.model.observation import Sample
 from plait.store.open import open_store
 
 CHANGES = (PortState.ERROR, PortState.UP) * 2
@@ -85,6 +89,28 @@ def page_cpu_ms(page: Page) -> float:
     return next(1000 * each["value"] for each in metrics if each["name"] == "ProcessTime")
 
 
+def watch_traffic(page: Page, frontend: Frontend, seconds: int) -> tuple[float, float]:
+    """Return the page's CPU in percent of a core under a port scan, and its heap in MB afterwards."""
+    hosts = frontend.run(lambda intent: Reporter(intent.store, "shop").read())
+
+    def report(samples: list[Sample]) -> None:
+        frontend.run(lambda _: hosts.report(samples))
+
+    page.evaluate("location.hash = 'view=traffic&project=shop'")
+    while not page.locator(".status", has_text="Watching").count():
+        report([])
+        time.sleep(0.2)
+    before_ms, began, numbers = page_cpu_ms(page), time.monotonic(), cycle(range(1, 65536))
+    for second in range(1, seconds + 1):
+        scan = [hosts.sample(f"drop web-1 db-1 tcp {each} ingress db") for each in islice(numbers, 500)]
+        report(scan)
+        time.sleep(max(0, began + second - time.monotonic()))
+    percent = (page_cpu_ms(page) - before_ms) / (time.monotonic() - began) / 10
+    session = page.context.new_cdp_session(page)
+    session.send("HeapProfiler.collectGarbage")
+    return percent, session.send("Runtime.getHeapUsage")["usedSize"] / 1e6
+
+
 def measure(options: argparse.Namespace, frontend: Frontend, server: ApiServer, port: Port) -> None:
     record, pid = Record("page"), server.process.pid
     at = f"{options.endpoints:,} endpoints, {options.hosts} hosts, {options.clients} clients, {options.store}"
@@ -108,6 +134,7 @@ def measure(options: argparse.Namespace, frontend: Frontend, server: ApiServer, 
             shown += [change_ms(page, frontend, port, state) for state in CHANGES]
             changing.append((page_cpu_ms(page) - loading[-1]) / len(CHANGES))
             page.close()
+        busy_percent, heap_mb = watch_traffic(opened(browser, url)[0], frontend, options.seconds)
     server.process.terminate()
     for stream in streams:
         assert stream.read().count(b"event: changes\n") == len(shown), "a client has missed a change"
@@ -115,6 +142,8 @@ def measure(options: argparse.Namespace, frontend: Frontend, server: ApiServer, 
     record.add("change shown", shown, at=at, goal=at_most(200))
     record.add("page's CPU until usable", loading, at=at)
     record.add("page's CPU for a change", changing, at=at)
+    record.add("page's CPU for 500 flows a second", [busy_percent], at=at, unit="% core")
+    record.add("page's heap after these flows", [heap_mb], at=at, unit="MB")
 
 
 def main() -> None:

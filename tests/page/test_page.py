@@ -1,65 +1,19 @@
 """The page with 300 endpoints on 50 hosts, served by `plait api`. Each test leaves them as it found them."""
 
 import re
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing
 
 import pytest
 from playwright.sync_api import expect
+from tests.page.sites import MARKUP, Site, overflows, set_hidden
 from tests.support import scenery
-from tests.support.daemons.api import api_server
 from tests.support.daemons.etcd import EtcdServer
 
 from plait.api.access import tokens
-from plait.intent import Intent, PortSpec
+from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
-from plait.lab.frontend import Frontend
 from plait.model.entities import PortState
 from plait.model.policy import Action, Direction
-from plait.store.open import open_store
-
-MARKUP = "<img src=x onerror=alert(1)> =1+1 &amp;"
-
-
-class Site:
-    """A store and its server."""
-
-    def __init__(self, url, folder):
-        self._place = url, folder
-        self._frontend = Frontend(lambda: open_store(url))
-        self._serving = ExitStack()
-        self.token = self.new_token("operator")
-        self.start_server()
-
-    def start_server(self, *options):
-        self.server = self._serving.enter_context(api_server(*self._place, "--no-tls", *options))
-
-    def stop_server(self):
-        self._serving.close()
-
-    def close(self):
-        self.stop_server()
-        self._frontend.close()
-
-    def call(self, function, *arguments, **options):
-        """Call a function of the store."""
-        return self._frontend.run(lambda intent: function(intent.store, *arguments, **options))
-
-    def shop(self, work):
-        return self.call(lambda store: work(Intent(store, project="shop")))
-
-    def port(self, name):
-        return self.shop(lambda shop: shop.ports.get(name))
-
-    def new_token(self, name, project=None):
-        return self.call(tokens.create, tokens.Caller(name, tokens.Role.READER, project))[1]
-
-    @contextmanager
-    def failing(self, name, reason="its device is gone"):
-        self.call(scenery.report, [self.port(name)], PortState.ERROR, reason)
-        try:
-            yield
-        finally:
-            self.call(scenery.report, [self.port(name)], PortState.UP)
 
 
 @pytest.fixture(scope="module")
@@ -79,19 +33,6 @@ def show(site, visit):
 
 def verdict(page):
     return expect(page.locator("[role=status]"))
-
-
-def set_hidden(page, is_hidden):
-    """A headless browser hides no tab by itself."""
-    hide = """value => {
-        Object.defineProperty(document, 'hidden', {value, configurable: true});
-        document.dispatchEvent(new Event('visibilitychange'));
-    }"""
-    page.evaluate(hide, is_hidden)
-
-
-def overflows(page, selector):
-    return page.locator(selector).evaluate("box => box.scrollWidth > box.clientWidth")
 
 
 def test_the_map_shows_all_endpoints_and_hosts_without_scrolling_sideways(show):
@@ -429,3 +370,13 @@ def test_a_crowd_shares_columns_and_is_counted(visit, tmp_path_factory):
         with site.failing("db-200"):
             page.locator(".endpoint[data-state=error]").click()
             expect(page.locator("aside dd").last.locator("a").first).to_have_text("db-200")
+
+
+@pytest.mark.slow
+def test_a_project_sees_its_entrances_on_the_map_without_their_external_network(show, site):
+    page = show(token=site.new_token("shopper", "shop"))
+    expect(page.locator(".network", has_text="10.1.0.0/16").locator(".tag")).to_have_text(
+        ["203.0.113.80 → web-1", "203.0.113.81 → web-2"]
+    )
+    expect(page.locator(".endpoint[data-exposed=true]")).to_have_count(2)
+    expect(page.get_by_label("web-1, up")).to_have_attribute("title", re.compile("open at 203.0.113.80"))

@@ -1,6 +1,7 @@
 // Shortcuts, and arrow keys that move the focus to the nearest link in their direction.
 
 import { currentAddress, go } from "./data/address.js";
+import { NO_FILTER } from "./data/filter.js";
 
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 const SIDEWAYS_COST = 20;
@@ -11,8 +12,10 @@ export function onKey(event, tabs) {
   const isTyping = target.matches("input, select");
   if (key === "Escape") {
     if (isTyping) target.blur();
-    const clearsSelection = currentAddress().select && target.id !== "search";
-    go(clearsSelection ? { select: null } : { q: null, state: null });
+    const { select, edge, view } = currentAddress();
+    const isSelected = select || (edge && view === "traffic");
+    const clearsSelection = isSelected && !target.matches("[type=search]");
+    go(clearsSelection ? { [select ? "select" : "edge"]: null } : { ...NO_FILTER, state: null });
   } else if (key === "ArrowDown" && target.id === "search") move(target, DIRECTIONS[key]);
   else if (isTyping) return;
   else if (key === "/") document.getElementById("search").select();
@@ -26,7 +29,7 @@ function move(from, direction) {
   const links = [...document.querySelectorAll("main a:not([data-dim=true])")];
   const next = links.includes(from)
     ? nearest(from, links, direction)
-    : (links.find((link) => link.matches(".endpoint")) ?? links[0]);
+    : (links.find((link) => link.matches(".endpoint, .box")) ?? links[0]);
   next?.focus();
   return Boolean(next);
 }

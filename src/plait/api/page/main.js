@@ -14,6 +14,7 @@ import { Cluster, matcher } from "./data/cluster.js";
 import { useLive } from "./data/live.js";
 import { problemsOf, useVerdict } from "./data/problems.js";
 import { useSession } from "./data/session.js";
+import { useWatcher } from "./data/watcher.js";
 import { onKey } from "./keyboard.js";
 import { Panel } from "./panel/panel.js";
 import { Empty, Failure, html, selection } from "./parts.js";
@@ -23,6 +24,7 @@ import { Header, Health } from "./views/header.js";
 import { NetworkMap } from "./views/map.js";
 import { Rules } from "./views/rules.js";
 import { SignIn } from "./views/sign-in.js";
+import { TrafficScreen, watchedProject } from "./views/traffic.js";
 import { Why } from "./views/why.js";
 
 const TABS = [
@@ -31,6 +33,7 @@ const TABS = [
   { name: "rules", label: "Rules", View: Rules },
   { name: "why", label: "Why?", View: Why },
   { name: "events", label: "Events", View: Events },
+  { name: "traffic", label: "Traffic", Screen: TrafficScreen },
 ];
 
 function Page() {
@@ -49,7 +52,8 @@ function Workspace({ session }) {
   const problems = useMemo(() => problemsOf(cluster, verdict.value), [cluster]);
   const tab = TABS.find((each) => each.name === address.view) ?? TABS[0];
   const matches = matcher(address);
-  const shared = { address, cluster, live, matches, problems, verdict };
+  const watcher = useWatcher(watchedProject(cluster), cluster, tab.name === "traffic");
+  const shared = { address, cluster, live, matches, problems, session, tab, verdict, watcher };
 
   useLayoutEffect(() => {
     const listener = (event) => onKey(event, TABS);
@@ -63,18 +67,23 @@ function Workspace({ session }) {
   }
 
   return html`
-    <${Header} ...${shared} session=${session} tabs=${TABS} tab=${tab} onSearch=${selectBest} />
+    <${Header} ...${shared} tabs=${TABS} onSearch=${selectBest} />
     ${
       live.rows
         ? html`
           <${Health} ...${shared} />
           <div class="workspace" data-stale=${Boolean(live.outage)}>
-            <main key=${tab.name} class="view-${tab.name}"><${tab.View} ...${shared} /></main>
-            <${Panel} ...${shared} />
+            <${tab.Screen ?? Screen} ...${shared} />
           </div>`
         : html`<${Empty} title=${live.outage?.title ?? "Loading …"}><${Failure} error=${live.outage?.error} /><//>`
     }
   `;
+}
+
+/** A tab's view beside the panel. A tab with a `Screen` of its own draws both. */
+function Screen(shared) {
+  const { name, View } = shared.tab;
+  return html`<main key=${name} class="view-${name}"><${View} ...${shared} /></main><${Panel} ...${shared} />`;
 }
 
 render(html`<${Page} />`, document.getElementById("page"));

@@ -47,6 +47,16 @@ function endpoint(cluster, text) {
   throw new Error(`several endpoints are '${text}': write ${choices.join(" or ")}`);
 }
 
+/** Return the fields of the form that ask about an observed flow; null if no such question exists. */
+export function questionOf(cluster, project, { source, destination, protocol, reason }) {
+  if (protocol === "arp" || !(source.name || destination.name)) return null;
+  const label = ({ name, address, domain }) => (name ? cluster.label({ project, name }) : (domain ?? address));
+  // Two names would ask about IPv4.
+  const to = source.name && destination.name && source.address.includes(":") ? destination.address : label(destination);
+  if (reason === "name_refused") return { from: label(source), to, port: 443 };
+  return { from: source.name ? label(source) : source.address, to, port: destination.port, protocol };
+}
+
 /** Return the command that allows it, with the project of the end that denies: a shell may be in another one. */
 export function remedyOf(cluster, answer, project) {
   const { there, from_outside: entering } = answer;

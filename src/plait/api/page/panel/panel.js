@@ -11,7 +11,7 @@ const HINT = "Select an endpoint to see who may reach it, and its connections an
 const CAPTIONS = { port: "endpoint", group: "security group", service: "load-balanced service" };
 const KEYS = [
   ["/", "search"],
-  ["1–5", "views"],
+  ["1–6", "views"],
   ["↑↓←→", "move"],
   ["Enter", "select"],
   ["Esc", "clear"],

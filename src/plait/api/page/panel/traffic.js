@@ -3,6 +3,8 @@
 import { useState } from "../vendor/hooks.js";
 import { href } from "../data/address.js";
 import { projectPath, stream, useWhileVisible } from "../data/api.js";
+import { questionOf } from "../data/question.js";
+import { nameOf } from "../data/tally.js";
 import { Failure, Mark, clock, counted, html, question, useLimit } from "../parts.js";
 
 const KEPT_FLOWS = 100;
@@ -65,18 +67,24 @@ function SilentHosts({ silent }) {
 function withReport(seen, report) {
   if (report.type !== "flow") return { ...seen, [report.type]: report };
   const { source, destination, protocol, verdict, text } = report;
-  const key = [source.address, destination.address, destination.port, protocol, verdict, text].join();
+  const key = [
+    source.address,
+    destination.address,
+    destination.domain,
+    destination.port,
+    protocol,
+    verdict,
+    text,
+  ].join();
   const place = seen.flows.findIndex((each) => each.key === key);
   const flow = { ...report, key, packets: report.packets + (seen.flows[place]?.packets ?? 0) };
   return { ...seen, flows: place < 0 ? [flow, ...seen.flows].slice(0, KEPT_FLOWS) : seen.flows.with(place, flow) };
 }
 
-function Flow({ cluster, port, flow: { source, destination, protocol, verdict, text, packets, time } }) {
-  const label = ({ name, address }) => (name ? cluster.label({ project: port.project, name }) : address);
-  // Two names would ask about IPv4.
-  const to = source.name && source.address.includes(":") ? destination.address : label(destination);
-  const asked = question({ from: label(source), to, port: destination.port, protocol });
-  const ends = [source, destination].map(({ name, address }) => name ?? address);
+function Flow({ cluster, port, flow }) {
+  const { source, destination, protocol, verdict, text, packets, time } = flow;
+  const asked = questionOf(cluster, port.project, flow);
+  const ends = [source, destination].map(nameOf);
   const isDrop = verdict === "drop";
   return html`<li data-verdict=${verdict} title="Last at ${clock(time)}">
     <${Mark} state=${verdict} />
@@ -84,6 +92,6 @@ function Flow({ cluster, port, flow: { source, destination, protocol, verdict, t
       <b>${ends.join(" → ")}</b> ${protocol} ${destination.port}
       <p><small>${isDrop ? "dropped" : "allowed"}${packets > 1 && ` ${packets}×`}: ${text}</small></p>
     </div>
-    ${protocol !== "arp" && html`<a href=${href(asked)}>Why?</a>`}
+    ${asked && html`<a href=${href(question(asked))}>Why?</a>`}
   </li>`;
 }

@@ -46,7 +46,7 @@ export function Header({ address, cluster, session, tabs, tab, onSearch }) {
 
 function Projects({ cluster: { project = "", projects } }) {
   if (!project && projects.length < 2) return null;
-  const choose = (event) => go({ project: event.target.value, select: null });
+  const choose = (event) => go({ project: event.target.value, select: null, edge: null });
   const names = [...new Set(["", ...projects, project])];
   return html`<select aria-label="Project" value=${project} onChange=${choose}>
     ${names.map((name) => html`<option value=${name}>${name || "All projects"}</option>`)}

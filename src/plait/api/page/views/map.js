@@ -114,18 +114,24 @@ function RouterLine({ cluster, columns, lanes, link, row }) {
   </tr>`;
 }
 
-/** Return the first tags of a row, those that have a problem or that a search finds first. */
-function tags(all) {
+/** The tags of a row, those that have a problem or that a search finds first. */
+function Tags({ all }) {
   const rank = ({ row, attributes }) => (attributes["data-dim"] ? 2 : 0) + (row.state && row.state !== "up" ? 0 : 1);
   const tag = ({ row, text, attributes }) => html`<a class="tag named" ...${attributes}>
     ${row.state && row.state !== "up" && html`<${Mark} state=${row.state} />`}${text}</a>`;
-  const shown = all.toSorted((one, other) => rank(one) - rank(other)).slice(0, SHOWN_TAGS);
-  return [shown.map(tag), all.length > SHOWN_TAGS && html`<small>+${all.length - SHOWN_TAGS}</small>`];
+  const [shown, more] = useLimit(
+    all.toSorted((one, other) => rank(one) - rank(other)),
+    SHOWN_TAGS,
+  );
+  return [shown.map(tag), more];
 }
 
-/** Return the floating IPs and published ports of an external network; each selects its target. */
+/** Return floating IPs and published ports: at their external network, or at their target's if that is not shown. */
 function entrances(cluster, network, link) {
-  return [...cluster.of(network, "floating"), ...cluster.of(network, "published")].map((each) => {
+  const of = (row) => [...cluster.of(row, "floating"), ...cluster.of(row, "published")];
+  const ofTargets = [...cluster.of(network, "port"), ...cluster.of(network, "service")].filter((row) => row.outside);
+  const isUnshown = (each) => !cluster.named("network", each.network, each.project);
+  return [...of(network), ...ofTargets.flatMap(of).filter(isUnshown)].map((each) => {
     const target = cluster.named(each.service ? "service" : "port", each.service ?? each.port, each.project);
     const text = `${each.address ?? each.published}${target ? ` → ${target.name}` : ""}`;
     return { row: target ?? network, text, attributes: link(keyOf(target ?? network), [each]) };
@@ -144,21 +150,26 @@ function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
       <small>${prefix}${otherPrefixes.length > 0 && ` +${otherPrefixes.length}`}</small>
       ${row.external && html`<span class="tag">external</span>`}
       ${!row.enabled && html`<span class="tag">disabled</span>`}
-      ${tags(cluster.of(row, "service").map(service))}
-      ${tags(entrances(cluster, row, link))}
+      <${Tags} all=${cluster.of(row, "service").map(service)} />
+      <${Tags} all=${entrances(cluster, row, link)} />
     <//>
     ${columns.map((column) => cell(cells.get(column), { column, detail, link, network: row }))}
   </tr>`;
 }
 
+const exposure = ({ outside }) => outside?.length && `open at ${outside.join(", ")}`;
+
 function cell(ports, { column, detail, link, network }) {
   const endpoint = (port) => html`
     <a key=${port.id} class="endpoint" data-state=${port.state} aria-label="${port.name}, ${port.state}"
-      title=${joined(port.title, port.name, port.addresses, port.host, port.state)} ...${link(keyOf(port), [port])}>
+      title=${joined(port.title, port.name, port.addresses, port.host, port.state, exposure(port))}
+      data-exposed=${Boolean(exposure(port))} ...${link(keyOf(port), [port])}>
       <i class="mark ${port.state}"></i>${detail === "names" && html`<span>${joined(port.title, port.name)}</span>`}
+      ${detail === "names" && port.outside?.length > 0 && html`<small>${port.outside[0]}</small>`}
     </a>`;
   const crowd = ([worst]) => html`
     <a class="endpoint" data-state=${worst.state} title="${counted(ports.length, "endpoint")} on ${column.name}"
+      data-exposed=${ports.some(exposure)}
       ...${link(`cell:${network.id}:${column.name}`, ports)}>
       <${Mark} state=${worst.state} />${ports.length}
     </a>`;

@@ -1,19 +1,30 @@
 // Security groups with their members, and their rules in the order of evaluation.
 
+import { useEffect } from "../vendor/hooks.js";
 import { compare, matcher } from "../data/cluster.js";
 import { Empty, Link, Links, NoMatch, State, Table, counted, html, joined, useLimit } from "../parts.js";
 
-const OWN = "port:";
+export const OWN = "port:";
+const DIRECTIONS = ["ingress", "egress"];
 const SHOWN_ADDRESSES = 4;
+
+/** Return the value of `rule` in the address, which marks a rule, or without a `name` a default. */
+export const ruleKey = (project, group, direction, name) => [project, group, direction, name].join("/");
 
 export function Rules({ address, cluster }) {
   const matches = matcher({ q: address.q });
   const policies = [...groupPolicies(cluster), ...portPolicies(cluster)];
   const found = policies.filter(({ owner, members, rules }) => [owner, ...members, ...rules].some(matches));
+  const keyOf = ({ kind, project, name }, direction, rule) =>
+    ruleKey(project, kind === "port" ? OWN + name : name, direction, rule?.name);
+  const isMarked = (...rule) => keyOf(...rule) === address.rule;
+  const hasMark = ({ owner, rules }) =>
+    rules.some((rule) => isMarked(owner, rule.direction, rule)) || DIRECTIONS.some((each) => isMarked(owner, each));
   const [shown, more] = useLimit(
-    found.sort((one, other) => compare(one.owner.project, other.owner.project)),
+    found.sort((one, other) => hasMark(other) - hasMark(one) || compare(one.owner.project, other.owner.project)),
     30,
   );
+  useEffect(() => document.querySelector(".policy [aria-current=true]")?.scrollIntoView({ block: "nearest" }), []);
   if (!policies.length) {
     return html`<${Empty} title="No security groups yet">
       <p>Endpoints without a security group are not filtered.</p>
@@ -21,7 +32,9 @@ export function Rules({ address, cluster }) {
     <//>`;
   }
   if (!found.length) return html`<${NoMatch} />`;
-  const cards = shown.map((policy) => html`<${Policy} key=${policy.owner.id} cluster=${cluster} ...${policy} />`);
+  const cards = shown.map(
+    (policy) => html`<${Policy} key=${policy.owner.id} cluster=${cluster} isMarked=${isMarked} ...${policy} />`,
+  );
   return html`${cards}${more}`;
 }
 
@@ -38,7 +51,7 @@ function portPolicies(cluster) {
   return [...byPort].filter(([owner]) => owner).map(([owner, rules]) => ({ owner, members: [], rules }));
 }
 
-function Policy({ cluster, owner, members, rules }) {
+function Policy({ cluster, owner, members, rules, isMarked }) {
   const about =
     owner.kind === "port"
       ? "rules of this endpoint alone"
@@ -49,19 +62,21 @@ function Policy({ cluster, owner, members, rules }) {
       <${Links} rows=${members} limit=${5} />
     </div>
     <${Table} heads=${["Direction", "Action", "Traffic", "Remote", "Priority", "Rule"]}>
-      ${["ingress", "egress"].map(
+      ${DIRECTIONS.map(
         (direction) => html`<${Direction} cluster=${cluster} direction=${direction} fallback=${owner[direction]}
-          rules=${rules.filter((rule) => rule.direction === direction)} />`,
+          rules=${rules.filter((rule) => rule.direction === direction)}
+          isMarked=${(rule) => isMarked(owner, direction, rule)} />`,
       )}
     <//>
   </section>`;
 }
 
-function Direction({ cluster, direction, fallback, rules }) {
-  const [shown, more] = useLimit(inOrder(rules), 25);
+function Direction({ cluster, direction, fallback, rules, isMarked }) {
+  const ordered = inOrder(rules);
+  const [shown, more] = useLimit(ordered, Math.max(25, ordered.findIndex(isMarked) + 1));
   return html`
     ${shown.map(
-      (rule) => html`<tr key=${rule.id}>
+      (rule) => html`<tr key=${rule.id} aria-current=${isMarked(rule)}>
         <td>${direction}</td><td><${State} state=${rule.action} /></td><td>${trafficOf(rule)}</td>
         <td>${rule.other_side} <span class="quiet mono">${addressesOf(cluster, rule)}</span></td>
         <td>${rule.priority}</td><td>${rule.name} ${rule.log && html`<span class="tag">logs</span>`}</td>
@@ -70,7 +85,7 @@ function Direction({ cluster, direction, fallback, rules }) {
     ${more && html`<tr><td colspan="6">${more}</td></tr>`}
     ${
       fallback &&
-      html`<tr class="quiet"><td>${direction}</td><td><${State} state=${fallback} /></td>
+      html`<tr class="quiet" aria-current=${isMarked()}><td>${direction}</td><td><${State} state=${fallback} /></td>
       <td colspan="3">${rules.length ? "everything else" : "everything"}</td><td>default</td></tr>`
     }`;
 }

@@ -1,0 +1,69 @@
+"""A store with its server, and the steps that the tests of the web UI share."""
+
+from contextlib import ExitStack, contextmanager
+
+from tests.support import scenery
+from tests.support.daemons.api import api_server
+
+from plait.api.access import tokens
+from plait.intent import Intent
+from plait.lab.frontend import Frontend
+from plait.model.entities import PortState
+from plait.store.open import open_store
+
+MARKUP = "<img src=x onerror=alert(1)> =1+1 &amp;"
+
+
+class Site:
+    """A store and its server."""
+
+    def __init__(self, url, folder):
+        self._place = url, folder
+        self._frontend = Frontend(lambda: open_store(url))
+        self._serving = ExitStack()
+        self.token = self.new_token("operator")
+        self.start_server()
+
+    def start_server(self, *options):
+        self.server = self._serving.enter_context(api_server(*self._place, "--no-tls", *options))
+
+    def stop_server(self):
+        self._serving.close()
+
+    def close(self):
+        self.stop_server()
+        self._frontend.close()
+
+    def call(self, function, *arguments, **options):
+        """Call a function of the store."""
+        return self._frontend.run(lambda intent: function(intent.store, *arguments, **options))
+
+    def shop(self, work):
+        return self.call(lambda store: work(Intent(store, project="shop")))
+
+    def port(self, name):
+        return self.shop(lambda shop: shop.ports.get(name))
+
+    def new_token(self, name, project=None):
+        return self.call(tokens.create, tokens.Caller(name, tokens.Role.READER, project))[1]
+
+    @contextmanager
+    def failing(self, name, reason="its device is gone"):
+        self.call(scenery.report, [self.port(name)], PortState.ERROR, reason)
+        try:
+            yield
+        finally:
+            self.call(scenery.report, [self.port(name)], PortState.UP)
+
+
+def set_hidden(page, is_hidden):
+    """A headless browser hides no tab by itself."""
+    hide = """value => {
+        Object.defineProperty(document, 'hidden', {value, configurable: true});
+        document.dispatchEvent(new Event('visibilitychange'));
+    }"""
+    page.evaluate(hide, is_hidden)
+
+
+def overflows(page, selector):
+    return page.locator(selector).evaluate("box => box.scrollWidth > box.clientWidth")
