@@ -2,10 +2,10 @@
 
 import ipaddress
 import re
+from _socket import AF_INET, AF_INET6, inet_pton  # `socket` would delay each command by 3 ms.
 from collections.abc import Sized
 from contextlib import suppress
 from functools import lru_cache
-from _socket import AF_INET, AF_INET6, inet_pton  # `socket` would delay each command by 3 ms.
 
 IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
