@@ -3,10 +3,9 @@
 from pathlib import Path
 
 import click
-import jsonschema
 import pytest
 from tests.api.client import events
-from tests.api.tour import TOUR, provide
+from tests.api.tour import OF_DEVICES, TOUR, follow, provide
 
 from plait.api.document import document
 from plait.api.http import MAX_BODY_BYTES
@@ -45,22 +44,13 @@ def test_no_resource_opens_a_file_of_the_server():
 
 
 def test_every_resource_of_a_project_answers_as_openapi_describes(served):
-    assert {step.resource for step in TOUR} == {
+    assert {step.resource for step in (*TOUR, *OF_DEVICES)} == {
         each for each in RESOURCES if each.is_of_project and not each.is_secret
     }
     admin, member = served.client("admin"), served.client("member")
     provide(admin)
-    described = served.stranger().ok("GET", "/openapi.json")
-    for step in TOUR:
-        response = step.send(member)
-        assert response.ok, (step, response.text)
-        assert step.has in response.text, step
-        operation = described["paths"][step.resource.path.replace(":path", "")][step.resource.method.lower()]
-        schema = operation["responses"][str(response.status_code)]["content"]["application/json"]["schema"]
-        assert schema, step
-        jsonschema.Draft202012Validator(schema | {"components": described["components"]}).validate(
-            response.json()
-        )
+    assert served.stranger().ok("GET", "/openapi.json")["paths"]
+    follow(member, TOUR)
     assert member.project not in [each["name"] for each in admin.ok("GET", "/projects")["items"]]
 
 

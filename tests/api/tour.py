@@ -6,6 +6,7 @@ A step is the command, the values of the path's placeholders, the fields, and a 
 import re
 from typing import NamedTuple
 
+import jsonschema
 from tests.api.client import Client, Served
 
 from plait.api.resource import P, Resource
@@ -166,6 +167,32 @@ REMOVE = (
     Step("network delete", "net"),
 )
 TOUR = (*BUILD, *USE, *REMOVE)
+OF_DEVICES = (
+    Step("device add", "", {"name": "ana", "network": "net", "hosts": ["h1"]}, "Endpoint = 192.0.2.1:7953"),
+    Step("device list", "", {}, '"name":"ana"'),
+    Step("device show", "ana", {}, '"state":"idle"'),
+    Step("device config", "ana", {"no_dns": True}, "AllowedIPs = 10.0.0.0/24"),
+    Step("device set", "ana", {"expires": "2100-01-31"}, "2100-01-31T00:00:00Z"),
+    Step("device delete", "ana", {}, '"name":"ana"'),
+)
+"""These steps need an admin, and a host that serves devices."""
+
+
+def follow(client: Client, steps) -> list:
+    """Send steps, check their answers against OpenAPI, and return the answers."""
+    described, answers = client.ok("GET", "/openapi.json"), []
+    for step in steps:
+        response = step.send(client)
+        assert response.ok, (step, response.text)
+        assert step.has in response.text, (step, response.text)
+        operation = described["paths"][step.resource.path.replace(":path", "")][step.resource.method.lower()]
+        schema = operation["responses"][str(response.status_code)]["content"]["application/json"]["schema"]
+        assert schema, step
+        answers.append(response.json())
+        jsonschema.Draft202012Validator(schema | {"components": described["components"]}).validate(
+            answers[-1]
+        )
+    return answers
 
 
 def build(client: Client, steps=BUILD) -> None:

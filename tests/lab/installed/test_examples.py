@@ -28,6 +28,12 @@ FILES = {
     "compose.yaml": "services: {web: {image: nginx}}\n",
     "production.yaml": "services: {web: {dns: 192.0.2.53}}\n",
     ".ssh/id_ed25519.pub": "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== me\n",
+    "ana.yaml": f"devices: {{ana: {{network: web, hosts: [h1], public-key: '{'E' * 43}='}}}}\n",
+    "rules.yaml": "groups: {web: {}}\n",
+    **{
+        f"{name}.traffic": '{"project": "default", "began": 0, "ended": 1}\n'
+        for name in ("shop", "monday", "sunday")
+    },
     "net.yaml": "networks: {shop: {}}\n",
     "networks/shop.yaml": "networks: {shop: {}}\n",
 }
@@ -76,6 +82,9 @@ function create ids --member ids-in:ids-out
 floating create --network wan --address 203.0.113.20
 
 host create h4
+host create h3
+apply -f ana.yaml
+service create shop-v2 --network web --port 80
 http create shop.example.com --service shop
 port address add web-1 10.0.0.50
 group member add web web-2
@@ -98,9 +107,13 @@ store dump plait.dump
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|remove)"
+    r"|^api --listen 192|^device (add|config)|^forward"
 )
-"""Examples that need an agent, a cluster or a second store. Here they run as far as their refusal."""
-ENDLESS = re.compile(r"^(agent|api|controller|observe|docker relay)( --|$)|^events -f|--(watch|follow|wait)")
+"""Examples that need an agent, a cluster, a second store or an address. They run as far as their refusal."""
+ENDLESS = re.compile(
+    r"^(agent|api|controller|observe|traffic|docker relay)( --|$)|^(events -f|forward|suggest --for)"
+    r"|--(watch|follow|wait)"
+)
 """Commands that serve, or wait for hosts. They are killed after `START_S`."""
 START_S = 0.25
 FAILS_ON_PURPOSE = (
