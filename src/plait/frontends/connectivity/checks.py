@@ -38,7 +38,6 @@ Exchange = Callable[[], Awaitable[object]]
 
 ATTEMPTS_S = (0.3, 0.7, 1.5, 3.0)
 """The time of each attempt at a check."""
-_SEARCH_ATTEMPTS_S = (0.3,)
 _SEARCHES = 3
 _DENIED_S = 1.0
 _SMALL_BYTES = 64
@@ -184,15 +183,15 @@ async def _problem_of(exchange: Exchange, attempts_s: Sequence[float] = ATTEMPTS
 async def _largest(send: Callable[[int], Awaitable[None]], *, below: int) -> int:
     """Return the size of the largest packet that arrives, by bisection."""
     passing = _SMALL_BYTES
-    for _ in range(_SEARCHES):
+    for attempts in range(1, _SEARCHES + 1):
         lost = below
         while lost - passing > 1:
             size_bytes = (passing + lost) // 2
-            if await _problem_of(partial(send, size_bytes), _SEARCH_ATTEMPTS_S):
+            if await _problem_of(partial(send, size_bytes), ATTEMPTS_S[:attempts]):
                 lost = size_bytes
             else:
                 passing = size_bytes
-        # The search is impatient: a packet that was only late has misled it, if the next size arrives now.
+        # If the next size arrives now, a late packet has misled the search. The next one waits longer.
         if await _problem_of(partial(send, lost), ATTEMPTS_S[:-1]):
             break
     return passing
