@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import combinations
 
 from tests.lab.conftest import lab_name
 
@@ -47,8 +48,8 @@ def healthy(agents: dict[str, str] | None = None, **options) -> Iterator[Lab]:
     with Lab.up(lab_name(), **{"hosts": 2, **options}) as lab:
         lab.start_agents(**agents or {})
         lab.network("blue", "10.0.0.0/24")
-        first, *others = [lab.endpoint(f"on-{name}", network="blue", host=name) for name in lab.hosts]
-        wait_until(
-            lambda: all(first.reaches(each.address) for each in others), "endpoints meet", timeout_s=60
-        )
+        ends = [lab.endpoint(f"on-{name}", network="blue", host=name) for name in lab.hosts]
+        # Hosts behind two NATs meet last, because they try a direct path before the relay.
+        pairs = list(combinations(ends, 2))
+        wait_until(lambda: all(a.reaches(b.address) for a, b in pairs), "endpoints meet", timeout_s=60)
         yield lab
