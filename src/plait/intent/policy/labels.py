@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Mapping
 
-from plait.intent.lookup import names
 from plait.model.codec import decode
 from plait.model.entities import Port, ProjectObject
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
@@ -24,7 +23,9 @@ async def labels(store: Reader, ids: Iterable[str]) -> dict[str, str]:
 def _records(id: str) -> dict[str, type[ProjectObject]]:
     """Return the keys and types of the records that may have the name for an id."""
     if id.startswith(PERSONAL):
-        return {names.own_group_port_key(id): Port}
+        from plait.intent.lookup.names import own_group_port_key  # Listings start faster without it.
+
+        return {own_group_port_key(id): Port}
     return {keys.group(id): Group, keys.address_group(id): AddressGroup}
 
 

@@ -12,7 +12,6 @@ and repeats revisions. `sqlite:///path?synchronous=normal` is for labs.
 """
 
 import os
-import random
 import sqlite3
 import threading
 import time
@@ -299,6 +298,8 @@ class SqliteFile:
                     f"store {self._path}: another process has kept it locked for {self._patience_s} s: "
                     f"find it (fuser {self._path}) and end it"
                 )
+            import random  # Listings rarely wait, and start faster without it.
+
             self._stopping.wait(random.uniform(*_RETRY_AFTER_S))
 
     def _once(self, begin: str, work: Callable[[sqlite3.Connection], _T]) -> _T:
