@@ -51,7 +51,11 @@ async def serve_the_first_device(store) -> None:
 
 def test_an_admin_adds_a_device_whose_private_key_is_only_in_the_answer(served):
     admin, member = served.client("admin", "default"), served.client("member", "default")
-    running = {keys.inventory("h1"): Host(name="h1"), keys.host("h1"): H1, keys.health("h1"): Health(host="h1")}
+    running = {
+        keys.inventory("h1"): Host(name="h1"),
+        keys.host("h1"): H1,
+        keys.health("h1"): Health(host="h1"),
+    }
     served.in_store(lambda store: write(store, running))
     build(admin, BUILD[:2])
     assert "a member may not admit" in OF_DEVICES[0].send(member).text

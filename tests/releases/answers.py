@@ -7,6 +7,8 @@ READING = (
     *(f"{kind} list" for kind in ("network", "subnet", "port", "router", "floating", "published", "group")),
     *(f"{kind} list" for kind in ("rule", "addresses", "service", "host", "project")),
     *(f"{kind} list" for kind in ("function", "chain", "mirror", "device", "controller", "api token")),
+    "http list",
+    "proxy list",
     "network show web",
     "subnet show spare",
     "port show web-1",

@@ -24,18 +24,10 @@ from plait.store.api import Put
 RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.txt"))
 pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda each: each.name)
 
-NEED_AN_AGENT = (
-    "flows",
-    "trace",
-    "observe",
-    "events",
-    "gossip",
-    "bgp",
-    "cluster status",
-    "host keys",
-    "device show",
-    "device config",
-)
+NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
+NEED_AN_AGENT += ("suggest", "traffic")
+OF_NEWER_KINDS = ("device show", "device config", "http show")
+"""No release has objects for these commands yet."""
 
 
 @pytest.fixture
@@ -130,4 +122,4 @@ def test_every_reading_command_of_the_api_is_tried_here() -> None:
     reading = {each.command for each in RESOURCES if each.is_safe}
     tried = (*READING, "export", "diff")
     untried = {each for each in reading if not any(f"{line} ".startswith(f"{each} ") for line in tried)}
-    assert {each for each in untried if not each.startswith(NEED_AN_AGENT)} == set()
+    assert {each for each in untried if not each.startswith((*NEED_AN_AGENT, *OF_NEWER_KINDS))} == set()

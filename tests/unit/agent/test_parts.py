@@ -50,7 +50,7 @@ async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last
         "WaitingPackets",
         *("CachedFlows", "SwitchSockets", "KernelPackets", "HostUplink", "FastPath"),
         *("Reporting", "HostRecord"),
-        *("Mappings", "RemovedBackends", "NumberedConnections"),
+        *("Mappings", "RemovedBackends", "Forwarding", "NumberedConnections", "DomainRules"),
         "BarrierReport",
     ]
 

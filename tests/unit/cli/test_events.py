@@ -36,6 +36,7 @@ connect web-2 front
 metadata set web-1 --instance confidential
 service create shop --network web --port 80
 backend add shop web-1
+http create shop.example.com --service shop
 function create fw
 group create ends
 chain create inspect --from ends --to ends --through fw

@@ -62,6 +62,8 @@ port set a --multicast 239.1.1.1 --hostname box --alias www --option 66=text:boo
 port create b --network web --parent a --vlan 5 --no-port-security --disabled
 port create bare --network web --no-address
 metadata set a --user-data {folder}/data --ssh-key {folder}/key --instance i-1 --tenant t-1
+group create named --container shop/web --restrict-dns --egress deny
+rule add named --egress --domain *.example.com --protocol tcp --port 443
 connect a plain
 disconnect web bare
 group set plain --egress deny
@@ -69,6 +71,7 @@ service create shop --network web --subnet v4 --port 80:8080=http --affinity cli
 service set shop --health http:/up --health-port 81 --interval 5 --timeout 2 --rise 2 --fall 3
 backend add shop a --weight 2
 backend drain shop a
+http create shop.example.com --service shop --port 80
 port create fw-in --network web
 port create fw-out --network web
 function create fw --member fw-in:fw-out --mode router --on-failure bypass --probe 500ms
@@ -138,7 +141,8 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
         if kind.kind != "host" and not any(field in each for each in things)
     }
     of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
-    of_engines = {"other_names", "is_bound", "declared", "ipam"}
+    of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
+    of_engines |= {"is_declared", "containers"}  # Of HTTP routes; those of groups are set above.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 

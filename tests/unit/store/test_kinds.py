@@ -26,7 +26,7 @@ from plait.store.kinds import (
 
 OF_MEMBERS = {
     *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
-    *("swarm", "swarm-labels"),
+    *("swarm", "swarm-labels", "forward"),
 }
 """The folders besides intent in which every member of a cluster may write (`cluster/roles.py`)."""
 NO_KEYS = ("is_subnet", "swarm_pool")
@@ -36,9 +36,9 @@ def test_every_key_of_the_layout_has_a_kind() -> None:
     patterns = (each for each in vars(keys).values() if isinstance(each, keys.KeyPattern))
     functions = (each for name, each in inspect.getmembers(keys, inspect.isfunction) if name not in NO_KEYS)
     made = [each(*["1"] * len(inspect.signature(each).parameters)) for each in functions]
-    made += (each.pattern for each in patterns if each is not keys.annex)
+    made += (each.pattern for each in patterns if each not in (keys.annex, keys.report))
     made += (each for name, each in vars(keys).items() if name.isupper() and isinstance(each, str))
-    made.append(keys.annex("metadata", "1"))
+    made += (keys.annex("metadata", "1"), keys.report("1", "devices"))
     records = [key for key in made if not key.endswith("/")]
     assert len(records) > 60
     assert [key for key in records if kind_at(key) is None] == []

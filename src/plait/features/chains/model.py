@@ -7,7 +7,6 @@ Step           a function as a part of its chain, for agents
 MemberHealth   the result of a member's probes, as its host reports it
 """
 
-import hashlib
 import re
 from collections.abc import Iterator
 from enum import StrEnum
@@ -71,6 +70,8 @@ class Member(msgspec.Struct, frozen=True, gc=False):
     @property
     def bridge(self) -> str:
         """The name of its bridge, if it is an application's. The bridge's datapath id is `ingress`."""
+        import hashlib  # Listings start faster without OpenSSL.
+
         return f"pa-{hashlib.sha256(self.ingress.encode()).hexdigest()[:10]}"
 
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Annotated
 
-from plait.agent.options.option import ConfigError, FeatureOptions, Option
+from plait.agent.options.option import FeatureOptions, Option
 
 MIN_GRACE_S = 5
 """A client has at least this long after a TTL to connect, even on a host that has reached a limit."""
@@ -18,14 +18,11 @@ class DomainOptions(FeatureOptions):
         Option(
             "How long a rule with a domain allows an address after its TTL and its last connection, for "
             "clients that cache answers longer.",
+            unit="seconds",
+            low=MIN_GRACE_S,
+            high=604_800,
         ),
     ] = 3600
-
-    def check(self) -> None:
-        if self.domain_grace_s < MIN_GRACE_S:
-            raise ConfigError(
-                f"option domain_grace_s = {self.domain_grace_s} is too short: choose {MIN_GRACE_S} or more"
-            )
 
 
 OPTIONS = DomainOptions
