@@ -5,6 +5,7 @@ from tests.unit.manifest.stores import apply, export, project, revision
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import Document
 
+from plait.frontends.engines.domain_groups import destination, groups_for
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.closing import closed_group
 from plait.intent.external.publishing import PortNumber
@@ -110,6 +111,12 @@ async def test_pruning_keeps_containers_and_all_that_they_use_but_no_door_of_a_f
     left = await export(intent)
     assert left["routers"]["edge"].keys() >= {"interfaces", "gateway"}
     assert list(left["groups"]) == ["plait-closed", "web"]
+
+
+async def test_pruning_keeps_the_group_of_a_label_with_domains_while_its_container_is_stopped() -> None:
+    intent = await project(SHOP)
+    await groups_for(intent, [destination("*.example.com:443")])
+    assert await changes(intent, SHOP, prune=True) == []
 
 
 async def test_pruning_keeps_the_objects_of_neutron() -> None:

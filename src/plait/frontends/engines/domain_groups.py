@@ -41,11 +41,14 @@ async def groups_for(intent: Intent, destinations: Collection[Destination]) -> t
         return ()
     wanted = {_digest([each]): each for each in destinations}
     name = PREFIX + _digest(destinations)
-    with suppress(Taken):
-        await intent.groups.create(
-            name, isolated=True, ingress=Action.ALLOW, egress=Action.DENY, restrict_dns=True
-        )
-    group = await intent.groups.get(name)
+    try:
+        group = await intent.groups.get(name)
+    except NotFound:
+        with suppress(Taken):
+            await intent.groups.create(
+                name, isolated=True, ingress=Action.ALLOW, egress=Action.DENY, restrict_dns=True
+            )
+        group = await intent.groups.get(name)
     for rule in wanted.keys() - {each.name for each in await intent.rules.list(group.id)}:
         domain, protocol, ports = wanted[rule]
         with suppress(Taken):

@@ -67,7 +67,7 @@ PARTS: dict[str, dict[str, type[ManifestObject]]] = {
 
 _NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
-_OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+)")
+_OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+|domains-.+)")
 
 
 class StoredProject:
