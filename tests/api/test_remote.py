@@ -134,6 +134,15 @@ def test_the_client_asks_before_the_server_deletes(served, plait, tmp_path, monk
         assert (answer[0], b"delete: group a" in answer[2], plait("group list -q")[1]) == (code, True, left)
 
 
+def test_a_request_adds_a_rule_for_each_domain(served):
+    member, path = served.client("member"), "groups/sandbox/rules"
+    assert member.ok("POST", "groups", {"name": "sandbox", "restrict_dns": True})["restrict_dns"]
+    made = member.ok("POST", path, {"direction": "egress", "domain": ["*.A.example", "b.example"]})
+    assert [each["domain"] for each in made] == ["*.a.example", "b.example"]
+    for domain in ("", [], "https://b.example"):
+        assert not member("POST", path, {"direction": "egress", "domain": domain}).ok, domain
+
+
 def test_a_request_adds_a_rule_only_if_it_names_something(served):
     member = served.client("member")
     member.ok("POST", "groups", {"name": "listed"})

@@ -103,6 +103,7 @@ def as_file(path: str, fields: dict) -> dict:
             {"name": "again", "allow": False, "protocol": "tcp", "port": "80-90", "family": 6},
         ),
         ("groups/grp/rules", {"name": "again", "protocol": "udp", "group": "grp", "direction": "egress"}),
+        ("groups/grp/rules", {"name": "again", "direction": "egress", "domain": "*.A.example", "port": 443}),
         ("groups/grp/rules", {"name": "again", "protocol": "icmp", "icmp_type": "echo-request"}),
         ("groups/grp/rules", {"name": "again", "protocol": "icmpv6", "icmp_type": 1, "addresses": "office"}),
     ],

@@ -10,7 +10,7 @@ escaped (`wire/dns.py`), so each of its dots separates two labels, and it has no
 
 import re
 from collections.abc import Iterator
-from ipaddress import IPv4Address, ip_network
+from ipaddress import IPv4Address, IPv6Address, ip_network
 
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -59,11 +59,15 @@ def covering(name: str) -> Iterator[str]:
     yield ANY_NAME
 
 
+def after_nat64(address: str) -> IPv4Address | IPv6Address:
+    """Return the IPv4 address that DNS64 has embedded (RFC 6052, section 2.1), or else the address itself."""
+    ip = checks.ip(address)
+    return IPv4Address(ip.packed[-4:]) if ip in _NAT64 else ip
+
+
 def is_public(address: str) -> bool:
     """Whether an address is a unicast address of the internet. Raises Invalid."""
-    ip = checks.ip(address)
-    if ip in _NAT64:  # DNS64 puts an IPv4 address into the last 32 bits (RFC 6052, section 2.1).
-        ip = IPv4Address(ip.packed[-4:])
+    ip = after_nat64(address)
     return (ip.version == 4 or ip in _GLOBAL_V6) and not any(ip in prefix for prefix in _NOT_PUBLIC)
 
 

@@ -1,9 +1,12 @@
 """Rules with domains, judged by real packets and a DNS server of the tests' own."""
 
+import os
+import re
 import signal
 
 import pytest
 from tests.lab.domains.conftest import World, passing
+from tests.lab.names.test_resolver import resolver_of, state_of_names
 from tests.lab.observe.conftest import do
 from tests.support.flowwatch import FlowWatch
 from tests.support.internet import OTHER_PORT, connect, echoes, query, resolve, retransmits, upstream_of
@@ -72,12 +75,38 @@ def test_known_addresses_outlive_the_agent_and_connections_outlive_the_ttl(world
         assert (new, passing(end, new), resolve(end, "a.example")) == ("192.0.2.122", set(), "NXDOMAIN")
         host.start_agent(**options, domain_grace_s=5)
         wait_until(lambda: bool(passing(end, new)), "the next agent opens the address")
+        # Its TTL ends after that of `used`, which is therefore overdue when this one expires.
         unused = resolve(end, "v4-123.example.com")
         wait_until(
             lambda: not any(unused in each for each in host.switch.flows()), "it expires", timeout_s=30
         )
         assert not passing(end, unused)
+        assert any(used in each for each in host.switch.flows())
         assert echoes(lasting)
     host.kill_agent(signal.SIGTERM)
     host.start_agent(**options)
     world.lab.wait_ready("h1")
+
+
+@pytest.mark.slow
+def test_the_datapath_caches_a_drop_for_its_address_alone(world: World) -> None:
+    end = world.member(world.group(RULE))
+    world.host.switch.appctl("revalidator/purge")
+    assert not passing(end, "192.0.2.200")
+    cached = world.host.switch.appctl("dpctl/dump-flows", "netdev@ovs-netdev").splitlines()
+    drops = "\n".join(each for each in cached if each.endswith("actions:drop"))
+    assert re.search(r"dst=192\.0\.2\.200[,)]", drops), cached
+
+
+@pytest.mark.slow
+def test_addresses_and_restrictions_outlive_the_resolver(world: World) -> None:
+    end, host = world.member(world.group(RULE)), world.host
+    with connect(end, resolve(end, "v4-124.example.com")) as lasting:
+        os.kill(killed := resolver_of(host) or pytest.fail("no resolver"), signal.SIGKILL)
+        assert echoes(lasting)
+        wait_until(
+            lambda: resolver_of(host) not in (0, killed) and state_of_names(host) == "ok", "it is back"
+        )
+        assert resolve(end, "v4-125.secret.example") == "NXDOMAIN"
+        with connect(end, resolve(end, "v4-126.example.com")) as first:
+            assert (retransmits(first), echoes(first), echoes(lasting)) == (0, True, True)

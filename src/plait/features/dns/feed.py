@@ -191,7 +191,8 @@ def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:
     if (restricting := dns_restricted_by(groups, rules)) is None:
         return None
     domains = frozenset(rule.domain for rule in rules if rule.domain is not None)
-    return Restriction(",".join(ids), restricting.id, domains, logs(lens, ids, Action.DENY))
+    sets = frozenset(rule.address_set for rule in rules if rule.address_set is not None)
+    return Restriction(sets, restricting.id, domains, logs(lens, ids, Action.DENY))
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:

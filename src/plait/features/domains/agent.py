@@ -4,7 +4,7 @@ Rule 1: an address belongs to a security group and a domain. Only public address
 Rule 2: an address expires a grace period after its TTL and its last connection. Where connections can't be
 listed (under a controller, in a stateless group), it stays as long as its rule.
 Rule 3: at a limit, the oldest unused addresses whose TTL has ended are removed. If there are none, the answer
-is refused.
+is refused. Addresses whose connections can't be listed count as unused, but only when no others are left.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ from plait.features.domains.options import MIN_GRACE_S, DomainOptions
 from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress, OwnAddresses, own_addresses
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import DOMAIN_RULES, covering, is_public
+from plait.model.domains import DOMAIN_RULES, after_nat64, covering, is_public
 from plait.model.entities import LiveHost, Port
 from plait.model.policy import Action, Group, Rule
 from plait.model.slots import slots_of
@@ -109,14 +109,18 @@ class DomainRules(Part):
     async def _open(self, request: OpenAddresses) -> OpenResult | None:
         """Return when the switch allows the addresses of an answer; None if that takes too long."""
         rules = self._rules_for(request)
+        if not rules or not self._read_local():
+            return OpenResult(request.number, is_refused=True)
         until = math.ceil(time.time()) + min(request.ttl_s, MAX_TTL_S)
+        if until + self._grace_s < time.time():
+            return OpenResult(request.number)
         records = {
             DomainAddress(rule.group, rule.domain or "", address, until)
             for rule in rules
             for address in request.addresses[:MAX_ADDRESSES]
             if self._may_open(rule.group, address)
         }
-        if not rules or (self._full_groups(records) and not await self._evict_for(records)):
+        if self._full_groups(records) and not await self._evict_for(records):
             return OpenResult(request.number, is_refused=True)
         newer = [each for each in records if each.until > (self._known(each) or replace(each, until=0)).until]
         if newer:
@@ -146,13 +150,18 @@ class DomainRules(Part):
             return False
         return not self._is_own(group, address)
 
-    def _is_own(self, group: str, address: str) -> bool:
+    def _read_local(self) -> bool:
+        """Read this host's addresses, once a second at most. Return False while they are unknown."""
         if self._rundir is not None and time.monotonic() > self._own_read_at + 1:
             with suppress(OSError):
                 self._local, self._own_read_at = all_addresses(), time.monotonic()
+        return self._rundir is None or self._own_read_at > -math.inf
+
+    def _is_own(self, group: str, address: str) -> bool:
         if group not in self._own:
             self._own[group] = own_addresses(self._view, group)
-        return address in self._local or self._own[group].has(address)
+        reached = str(after_nat64(address))
+        return reached in self._local or self._own[group].has(reached)
 
     def _known(self, record: DomainAddress) -> DomainAddress | None:
         return self._view.get(DomainAddress, record.id)
@@ -160,11 +169,12 @@ class DomainRules(Part):
     # -- limits
 
     def _full_groups(self, records: Collection[DomainAddress]) -> set[str]:
-        """Return the groups that have no room for these records; all groups if the host has none."""
+        """Return the groups that have no room for these records; all groups if only the host has none."""
         new = [each.group for each in records if self._known(each) is None]
-        if new and self._view.count(DomainAddress) + len(new) > MAX_OF_HOST:
+        full = {id for id in set(new) if len(self._view.members(OF_GROUP, id)) + new.count(id) > MAX_OF_GROUP}
+        if new and not full and self._view.count(DomainAddress) + len(new) > MAX_OF_HOST:
             return {*new, *self._view.sets(OF_GROUP)}
-        return {id for id in set(new) if len(self._view.members(OF_GROUP, id)) + new.count(id) > MAX_OF_GROUP}
+        return full
 
     async def _evict_for(self, records: Collection[DomainAddress]) -> bool:
         """Remove old addresses, once a second at most. Return whether there is room for `records`."""
@@ -175,7 +185,10 @@ class DomainRules(Part):
                 old = sorted(
                     (each for each in of_full if each.until + MIN_GRACE_S < now), key=lambda each: each.until
                 )
-                self._remove((await self._unused(old, now))[:EVICTED_AT_ONCE])
+                unused = await self._unused(old, now)
+                self._remove([each for each in unused if self._can_expire(each)][:EVICTED_AT_ONCE])
+                if self._full_groups(records):
+                    self._remove([each for each in unused if not self._can_expire(each)][:EVICTED_AT_ONCE])
         if not self._full_groups(records):
             return True
         self._refused_at = time.monotonic()
@@ -192,6 +205,7 @@ class DomainRules(Part):
         """Remove expired addresses, and those that have become Plait's own."""
         if time.monotonic() > self._refused_at + SWEEP_S or not self._view.count(DomainAddress):
             self._engine.faults.clear("domain addresses")
+        self._read_local()
         self._remove(
             [each for each in self._view.all(DomainAddress) if self._is_own(each.group, each.address)]
         )
@@ -209,6 +223,7 @@ class DomainRules(Part):
     async def _unused(self, records: Sequence[DomainAddress], now: float) -> list[DomainAddress]:
         """Renew the records that a connection uses, and return the others; none if that is not known."""
         if self._rundir is None or not records:
+            self._engine.faults.clear("domain expiry")
             return list(records)
         zones = {group: self._zones(group) for group in {each.group for each in records}}
         here = self._view.get(LiveHost, self._view.host)

@@ -26,7 +26,7 @@ from plait.model.entities import OtherNames
 
 from .world import DB, WEB, change, world
 
-ALLOWED = Restriction("g", "g", frozenset({"*.example.com"}))
+ALLOWED = Restriction(frozenset({"g/*.example.com"}), "g", frozenset({"*.example.com"}))
 API, ADDRESS = "api.example.com", "198.51.100.7"
 
 
@@ -118,7 +118,7 @@ def test_a_name_that_no_rule_allows_never_leaves(host: Host, name: str, type: st
 
 
 def test_an_answer_waits_for_the_agent_also_when_it_is_cached_for_another_port(host: Host) -> None:
-    host.plug(DB, Restriction("other", "other", frozenset({API})))
+    host.plug(DB, Restriction(frozenset({f"other/{API}"}), "other", frozenset({API})))
     for number, ofport in enumerate((WEB, DB)):
         host.ask(API.upper(), ofport)
         assert len(host.received) == number
@@ -158,7 +158,7 @@ def test_an_answer_waits_for_the_next_agent(host: Host) -> None:
     assert (host.confirm(), host.received) == ([("p1", API, ADDRESS)], [f"{ADDRESS} 60"])
 
 
-def test_without_an_agent_answers_leave_and_the_next_agent_gets_only_the_new_ones(host: Host) -> None:
+def test_without_an_agent_answers_leave_and_the_next_agent_gets_all_of_them(host: Host) -> None:
     host.ask(API)
     host.confirm()
     host.outside.disconnect()
@@ -171,7 +171,18 @@ def test_without_an_agent_answers_leave_and_the_next_agent_gets_only_the_new_one
     host.wait(PATIENCE_S)
     host.outside.connect()
     host.wait(0)
-    assert [name for _, name, _ in host.confirm()] == ["b.example.com", "c.example.com"]
+    assert [name for _, name, _ in host.confirm()] == [API, "b.example.com", "c.example.com"]
+
+
+def test_the_next_agent_gets_confirmed_answers_with_the_rest_of_their_ttl(host: Host) -> None:
+    for name in (API, "b.example.com"):
+        host.ask(name)
+        host.confirm()
+        host.wait(50)
+    host.outside.disconnect()
+    host.outside.connect()
+    host.wait(0)
+    assert [each.ttl_s for each in host.outside.take_messages()] == [-40, 10]
 
 
 def test_a_new_rule_opens_what_the_port_resolved_before_but_not_its_predecessor(host: Host) -> None:

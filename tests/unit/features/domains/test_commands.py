@@ -4,6 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from plait.model.codec import encode
+from plait.model.entities import LiveHost
+from plait.store import keys
+from plait.store.api import Put
+
 
 @pytest.fixture(autouse=True)
 def web(plait) -> None:
@@ -75,3 +80,15 @@ def test_why_judges_an_outside_name_by_its_query_and_by_its_connection(plait) ->
     assert not other_port["there"]["out"]["allowed"]
     assert "no rule allows the name evil.example" in refused["reason"]
     assert "--egress --protocol tcp --port 443 --domain evil.example" in refused["way_out"]
+
+
+def test_domains_are_refused_while_an_older_agent_runs(plait, refused, tmp_path: Path) -> None:
+    plait.put(Put(keys.host("old"), encode(LiveHost(name="old", vtep="192.0.2.1"))))
+    refused(
+        "rule", "add", "web", "--egress", "--domain", "a.example", says="can't enforce rules with domains"
+    )
+    refused("group", "set", "web", "--restrict-dns", says="can't restrict DNS")
+    refused("group", "create", "new", "--restrict-dns", says="can't restrict DNS")
+    for group in ("restrict_dns: true", "rules: [{direction: egress, domain: a.example}]"):
+        (file := tmp_path / "new.yaml").write_text(f"groups: {{new: {{{group}}}}}")
+        refused("apply", "-f", str(file), says="the agent of 1 host (old)")

@@ -21,12 +21,13 @@ class EntryKey(NamedTuple):
 
 
 class Restriction(msgspec.Struct, frozen=True, gc=False):
-    """The `domains` that a port in the security groups `policy` may resolve, because `group` restricts it.
+    """The `domains` that a port may resolve, because the security group `group` restricts it.
 
+    `address_sets`: those of its rules with domains, which the agent has to fill again when they change.
     `is_logged`: the agent logs the port's refused names.
     """
 
-    policy: str
+    address_sets: frozenset[str]
     group: str
     domains: frozenset[str] = frozenset()
     is_logged: bool = False

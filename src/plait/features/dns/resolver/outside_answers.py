@@ -33,7 +33,10 @@ _TTL_ROUNDING_S = 1.0
 
 
 class OpenAddresses(msgspec.Struct, frozen=True, tag="open"):
-    """A restricted port (an id) has resolved an allowed name, and may cache the addresses for `ttl_s`."""
+    """A restricted port (an id) has resolved an allowed name, and may cache the addresses for `ttl_s`.
+
+    `ttl_s` is negative if an earlier agent has opened them, and their TTL has ended so long ago.
+    """
 
     number: int
     port: str
@@ -130,7 +133,10 @@ class OutsideAnswers:
     # -- the agent
 
     def connect(self) -> None:
-        """Send a new agent the requests that the former one has not answered."""
+        """Send a new agent all requests again, because the former one may not have saved their addresses."""
+        for _, kept in self._kept.values():
+            for answer in kept.values():
+                answer.open_until = -math.inf
         self._is_connected, self._is_late = True, False
         self._messages += (each.message for each in self._requests.values())
         self.clients_changed(list(self._kept))
@@ -229,7 +235,9 @@ class OutsideAnswers:
     def _request(
         self, port: str, answer: _Answer, restriction: Restriction, now: float, held: _Held | None = None
     ) -> None:
-        ttl_s = max(0, round(answer.valid_until - now))
+        ttl_s = round(answer.valid_until - now)
+        if answer.opened_for != restriction:
+            ttl_s = max(0, ttl_s)
         name, addresses = text_of(answer.labels), answer.read().addresses
         message = OpenAddresses(next(self._numbers), port, name, addresses, ttl_s)
         self._requests[message.number] = _Request(message, answer, restriction, now + PATIENCE_S, held)

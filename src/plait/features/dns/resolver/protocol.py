@@ -36,7 +36,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 5
+FORMAT = 6
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 
