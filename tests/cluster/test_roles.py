@@ -18,6 +18,8 @@ from plait.cluster.join_protocol import (
     NotAdmitted,
 )
 from plait.cluster.steps import carry_out
+from plait.features.devices.intent import disable_expired, take_over
+from plait.features.forward.records import request_key
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.cluster.hosts import Hosts
 from plait.model.codec import encode
@@ -25,6 +27,7 @@ from plait.model.entities import Health
 from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Delete, Put, Store, StoreDenied
+from plait.store.lease import LeaseKeeper
 
 OF_MANAGERS = (
     keys.SETTINGS,
@@ -107,6 +110,26 @@ async def test_a_member_moves_and_deletes_ports_of_a_dead_host_and_nothing_is_le
         await intent.ports.delete(name)
     await until(lambda: has_reports(0))
     assert await audit(one) == []
+
+
+@pytest.mark.slow
+async def test_a_member_takes_over_a_device_and_asks_another_host_to_forward(cluster):
+    one, two = [cluster.opened(await cluster.member(host)) for host in ("h1", "h2")]
+    intent = Intent(one)
+    for host in ("h1", "h2"):
+        await intent.hosts.create(host)
+    await intent.networks.create("blue", subnets=["10.0.0.0/24"])
+    device = await intent.devices.create(
+        "ana", network="blue", public_key="B" * 42 + "A=", hosts=["h1", "h2"], expires_at=1
+    )
+    await one.commit([], [Put(keys.status("h1", device.port), b"")])
+    assert await take_over(two, device.id, "h2")
+    assert await disable_expired(two, device.id, 2)
+    await intent.devices.delete("ana")
+    async with LeaseKeeper(one, 20) as lease:
+        await one.commit([], [Put(request_key("h2", "id"), b"", lease.id)])
+        assert (await two.snapshot(request_key.prefix("h2"))).items
+    assert not (await two.snapshot(request_key.prefix("h2"))).items
 
 
 async def test_a_member_has_idle_hosts_and_itself_deleted_but_no_others(cluster, restarted, monkeypatch):

@@ -47,7 +47,7 @@ _numbers = count(1)
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab.up(lab_name(), hosts=2, encryption=True) as lab:
+    with Lab.up(lab_name(), hosts=2, encryption=True, store="etcd") as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
         yield lab
@@ -280,6 +280,32 @@ def test_the_port_of_a_host_itself_is_refused(site: Site) -> None:
     wait_until(lambda: "10.9.0." in lab.host("h2").run("ip", "address"), "the host is in the network")
     lab.frontend.run(lambda intent: intent.ports.set("host-h2-joined", name="harmless", groups=()))
     assert "port 'harmless' is host 'h2' itself" in site.refusal("harmless:22")
+
+
+@pytest.mark.skipif(shutil.which("nginx") is None, reason="needs nginx")
+def test_the_manuals_lines_for_nginx_carry_connections(lab: Lab, db: Endpoint, tmp_path: Path) -> None:
+    h1 = lab.host("h1")
+    certificate, key = own_certificate(tmp_path, h1.address)
+    manual = (Path(__file__).parents[3] / "docs/reference/api.md").read_text()
+    (location,) = re.findall(r"```nginx\n(.*?)```", manual, re.DOTALL)
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    folders = "".join(f"{each}_temp_path {tmp_path};" for each in kinds)
+    (file := tmp_path / "nginx.conf").write_text(
+        f"daemon off; master_process off; user root; pid {tmp_path}/nginx.pid; events {{}}"
+        f"http {{ access_log off; {folders} server {{ listen 8443 ssl;"
+        f"ssl_certificate {certificate}; ssl_certificate_key {key}; {location} }} }}"
+    )
+    with (
+        site_of(lab, tmp_path, "--listen=127.0.0.1:8080", "--no-tls") as site,
+        running(h1.namespace, "nginx", "-e", "stderr", "-c", str(file)),
+    ):
+        wait_until(lambda: ":8443" in h1.run("ss", "-Hltn"), "the proxy listens")
+        name, token = site.token()
+        env = site.laptop(token) | {"PLAIT_SERVER": f"https://{h1.address}:8443"}
+        with site.forward(f"{db.name}:{PORT}", env) as forward, connection(forward, db) as (client, server):
+            assert_transfers(client, server, 1_000_000)
+            assert_transfers(server, client, 1_000_000)
+        assert site.audited(name, 1)[0]["from"] == lab.settings.underlay_address(0)
 
 
 @pytest.mark.skipif(shutil.which("caddy") is None, reason="needs caddy")

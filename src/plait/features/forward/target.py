@@ -4,7 +4,8 @@
     NAME, NAME.NETWORK        otherwise its DNS name: a container's name, its Compose service, an alias
     port/NAME, service/NAME   only that kind
 
-An address is no target, so nothing but the project's own endpoints can be reached.
+An address is no target, so nothing but the project's own endpoints can be reached. Nor is a device or a
+proxy: each has a port in the project, but is a machine that the project does not own.
 """
 
 import random
@@ -13,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from plait.features.devices.model import device_of
 from plait.features.forward.records import FORWARDS
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, SoughtName, some
@@ -20,7 +22,7 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.suggestions import with_suggestion
 from plait.intent.ports.port_status import read_statuses, state_of
 from plait.intent.services.service_state import read_state
-from plait.model import checks
+from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.policy import Protocol
@@ -146,6 +148,10 @@ async def _backends(store: Store, service: Service, caller: str) -> list[Port]:
 async def _host_of(store: Store, port: Port) -> LiveHost:
     """Return the host that can connect to a port now. Raises NotUp."""
     show = f"see 'plait port show {port.name}'"
+    if device_of(port) is not None:
+        raise NotUp(f"port {port.name!r} is a device", "name a container or a VM")
+    if port.is_auxiliary or port.project == host_uplink.PROJECT:
+        raise NotUp(f"port {port.name!r} belongs to Plait itself", "name a container or a VM")
     if port.host is None:
         raise NotUp(f"port {port.name!r} is on no host", show)
     where = f"host {port.host!r} of port {port.name!r}"

@@ -110,3 +110,26 @@ async def test_the_id_of_another_projects_port_is_unknown(intent: Intent) -> Non
     assert await resolve(intent.store, "default", target.port.id, 80, caller="ana") == target
     with pytest.raises(IntentError, match="no port or service"):
         await resolve(intent.store, "other", target.port.id, 80, caller="ana")
+
+
+@pytest.mark.parametrize(
+    ("project", "more", "says"),
+    [
+        ("default", {"device": "plaitd-0123abcd"}, "is a device"),
+        ("default", {"is_auxiliary": True}, "belongs to Plait itself"),
+        ("plait", {}, "belongs to Plait itself"),
+    ],
+)
+async def test_devices_and_proxies_are_no_targets_even_as_backends(
+    intent: Intent, project: str, more: dict, says: str
+) -> None:
+    own = Intent(intent.store, project=project)
+    await own.networks.create("n", subnets=["10.9.0.0/24"])
+    port = await own.ports.create(PortSpec(name="p", network="n", host="h1", aliases=("alias",), **more))
+    status = PortStatus(port=port.id, host="h1", state=PortState.UP, sequence=port.sequence)
+    await own.store.commit([], [Put(keys.status("h1", port.id), encode(status))])
+    await own.services.create(ServiceSpec(name="s", network="n", ports=(ServicePort(Protocol.TCP, 80, 22),)))
+    await own.backends.add("s", "p")
+    for name in ("p", port.id, "alias", "s"):
+        with pytest.raises(IntentError, match=says):
+            await resolve(own.store, project, name, 80, caller="ana")
