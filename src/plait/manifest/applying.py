@@ -290,7 +290,11 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
     The hosts that the files name and the host uplink are taken to exist. Other projects can't be known, so
     the objects that refer to them are only read.
     """
-    statements = [each for each in read if isinstance(each, Statement) and not is_expectation(each)]
+    statements = [
+        each._replace(object=each.object.without_cluster())
+        for each in read
+        if isinstance(each, Statement) and not is_expectation(each)
+    ]
     intent = Intent(MemoryStore(), project=project)
     for host in sorted({host for each in statements for host in _hosts(each.object)}):
         await intent.hosts.create(host)
@@ -324,6 +328,7 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
 
 def _hosts(thing: ManifestObject) -> Iterator[str]:
     yield from filter(None, (getattr(thing, "host", None), *getattr(thing, "via_hosts", ())))
+    yield from getattr(thing, "hosts", ())
 
 
 def _is_foreign(thing: ManifestObject) -> bool:

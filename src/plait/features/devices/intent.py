@@ -201,8 +201,13 @@ class Devices(NamedObjects[Device]):
     async def _able(self, hosts: Sequence[str]) -> tuple[str, ...]:
         """Return each of the hosts once. Raises IntentError if one of them can't serve devices."""
         for host in hosts:
-            remedy = "upgrade it, or choose a host that runs an agent of its own"
+            remedy = "upgrade it, or choose another host"
             checks.name(host, "host")
+            if await read_item(self.store, keys.agentless(host)) is not None:
+                raise IntentError(
+                    f"host {host!r} is driven by a controller, which serves no devices",
+                    "choose a host that runs an agent",
+                )
             await refuse_older_agents(self.store, DEVICES, "serve devices", host=host, way_out=remedy)
         return tuple(dict.fromkeys(hosts))
 

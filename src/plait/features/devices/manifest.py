@@ -31,6 +31,14 @@ class DeviceObject(DeviceFields, NamedObject):
             groups = (entities.name(Group, id) for id in (() if port is None else named_groups(port)))
             yield cls.of(each, entities, groups=tuple(sorted(groups)))
 
+    @classmethod
+    def own_ports(cls, entities: Entities) -> Iterator[str]:
+        ports = (entities.at(Port, keys.port(each.network, each.port)) for each in entities.own(Device))
+        return (each.name for each in ports if each is not None)
+
+    def without_cluster(self) -> Self:
+        return replace(self, hosts=self.hosts or ("any",))
+
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(self, groups=tuple(sorted(set(self.groups))), hosts=tuple(dict.fromkeys(self.hosts)))
 

@@ -232,6 +232,15 @@ class ManifestObject:
             values["name"] = record.name
         return cls(**values)
 
+    @classmethod
+    def own_ports(cls, entities: Entities) -> Iterable[str]:
+        """Return the names of the ports that the stored objects of this kind create, change and delete."""
+        return ()
+
+    def without_cluster(self) -> Self:
+        """Return the object for `plait validate`, with the values that only a cluster could choose."""
+        return self
+
     def identified(self, world: "ObjectIndex") -> Iterable[Self]:
         """Return the objects that a file means by this one, each with its final key. Raises Invalid."""
         return (self,)

@@ -73,12 +73,13 @@ _OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+|domains-.+)")
 class StoredProject:
     """`objects`: all of the project. `attached`: the ports of running endpoints that an agent plugged in.
 
-    `containers`: the records of the ports that have a workload.
+    `containers`: the records of the ports that have a workload. `owned`: see `own_ports`.
     """
 
     def __init__(self, entities: Entities) -> None:
         self.entities = entities
         self.objects: Objects = {each.key: each for kind in KINDS for each in kind.stored(entities)}
+        self.owned = {ObjectKey(PortObject.kind, name) for kind in KINDS for name in kind.own_ports(entities)}
         self.attached = {
             key: each
             for key, each in self.objects.items()
@@ -117,12 +118,13 @@ class StoredProject:
             for key, each in self.objects.items()
             if isinstance(each, PublishedObject) and each.is_anonymous and not served.isdisjoint(each.needs)
         }
-        return found.union(self._provided(stated)) & self.objects.keys()
+        return (found.union(self._provided(stated)) & self.objects.keys()) - self.owned
 
     def _provided(self, stated: Collection[ObjectKey]) -> Iterator[ObjectKey]:
         """Yield the objects that the networks of engines consist of (`frontends/engines/provisioning.py`)."""
         networks, groups = self.entities.names(Network), self.entities.names(Group)
-        in_use, led_out = {each.network for each in self.attached.values()}, set()
+        in_use = {each.network for key, each in self.attached.items() if key not in self.owned}
+        led_out = set()
         for docker in self.entities.all(DockerNetwork):
             if (name := networks.get(docker.network)) is None:
                 continue

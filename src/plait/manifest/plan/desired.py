@@ -6,6 +6,7 @@ Rule 3: an object that engines or Neutron manage stays, and so does everything t
 Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
 Rule 5: a blank removes nothing: where it would, the files are refused.
 Rule 6: the ports of running containers are in the groups that name them, and leave those that no longer do.
+Rule 7: a port that another object owns is left to that object, and keeps nothing from being pruned.
 """
 
 from collections import defaultdict
@@ -81,10 +82,12 @@ def desired(
     objects = {
         each.key: each
         for each in world
-        if each.key in stated or (prune is not Prune.PROJECT and each.leader not in stated)
+        if each.key in stated
+        or (prune is not Prune.PROJECT and each.leader not in stated and each.key not in project.owned)
     }
     kept = _kept(objects, project, world) | _left_out(objects, in_lists, project, world)
     objects = {key: objects[key] for key in stated} | objects | {key: project.objects[key] for key in kept}
+    objects |= {key: project.objects[key] for key in project.owned - objects.keys()}
     objects |= _regrouped(objects, stated, project)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
     return DesiredState(
@@ -238,7 +241,7 @@ def _kept(objects: Objects, project: StoredProject, world: ObjectIndex) -> dict[
             if thing.key not in world.stated
         ]
         for key in needed:
-            if key not in objects and key not in kept:
+            if key not in objects and key not in kept and key not in project.owned:
                 kept[key] = f"{thing.key} needs it"
                 pending.append(project.objects[key])
     return kept

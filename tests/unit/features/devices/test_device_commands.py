@@ -13,7 +13,11 @@ from plait.features.devices.fields import expiry
 from plait.features.devices.model import Device, split_endpoint, with_port
 from plait.features.devices.operations import API, _text
 from plait.model.checks import Invalid
+from plait.model.codec import encode
+from plait.model.pool import Controller
 from plait.operations.results import Remark
+from plait.store import keys
+from plait.store.api import Put
 
 ONE, TWO = (b64encode(bytes([each]) * 32).decode() for each in (1, 2))
 FILE = """
@@ -59,6 +63,41 @@ def test_a_device_moves_with_its_hosts_and_is_deleted_with_its_port(plait, ana):
     plait.ok("port", "delete", "bob")
     assert plait.ok("device", "list", "-o", "json").json == []
     assert plait.audit() == []
+
+
+@pytest.mark.parametrize(
+    ("text", "devices"),
+    [("networks: {other: {}}", []), ((FILE % ONE).replace("admins", "staff"), ["ana"])],
+    ids=["deleted", "regrouped"],
+)
+def test_one_apply_prunes_what_only_a_device_has_used(plait, ana, text, devices):
+    ana.write_text(text)
+    done = plait("apply", "-f", str(ana), "--prune", "--yes")
+    assert done.code == 0, done.err
+    assert "port ana" not in done.out + done.err
+    assert "admins" not in plait.ok("group", "list", "-q").out
+    assert ("web" in plait.ok("network", "list", "-q").out) == bool(devices)
+    assert plait.ok("port", "list", "-q").out.split() == devices
+    assert plait("diff", "-f", str(ana), "--prune").code == 0
+    assert plait.audit() == []
+
+
+@pytest.mark.parametrize("hosts", ["hosts: [h1], ", ""])
+def test_a_file_with_a_device_is_valid_without_a_cluster(plait, tmp_path, hosts):
+    (file := tmp_path / "ana.yaml").write_text((FILE % ONE).replace("hosts: [h1], ", hosts))
+    done = plait("validate", "-f", str(file))
+    assert done.code == 0, done.err
+
+
+def test_a_host_under_a_controller_is_refused(plait, ana, refused, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    authority = plait.ok("controller", "init", "--authority", "pool", "-o", "json").json["fingerprint"]
+    plait.put(
+        Put(keys.controller("c1"), encode(Controller(name="c1", address="192.0.2.1", authority=authority)))
+    )
+    assert plait("host", "add", "h4", "--underlay-address", "192.0.2.4", "--authority", "pool").code == 0
+    refused("device", "set", "ana", "--host", "h4", says="driven by a controller")
+    refused("device", "add", "bob", "--network", "web", "--host", "h4", says="driven by a controller")
 
 
 def test_why_names_the_expiry(plait, ana):
