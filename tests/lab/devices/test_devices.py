@@ -1,19 +1,26 @@
 """Devices with a stock wg-quick, on two hosts that have one address each."""
 
 import json
+import os
 import re
 import socket
 import subprocess
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.devices.laptop import Laptop, plait
+from tests.lab.forward.laptop import site_of
 from tests.lab.host_uplink.servers import ask, is_silent, serving
+from tests.lab.observe.conftest import Observer
 
+from plait.agent.options.config import Config
+from plait.features.devices import host as devices_host
 from plait.features.devices.namespace import DeviceNamespace
 from plait.intent import audit
 from plait.lab import netns
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.host_uplink import GATEWAY
@@ -103,6 +110,75 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         plait(lab, "device set eve --group admins")
         connects(eve, of_bob)
         assert ask(eve.namespace, of_bob, 5432).client == of_eve
+    plait(lab, "device delete eve bob")
+
+
+@slow
+def test_who_observe_and_the_audit_log_name_a_device_and_no_log_has_its_key(lab, db, tmp_path):
+    with site_of(lab, tmp_path) as site, ExitStack() as stack:
+        line = "device add joe --network web --group admins"
+        env = os.environ | site.laptop(plait(lab, "api token create boss --role admin").stdout.strip())
+        env.pop("PLAIT_STORE", None)
+        command = ["ip", "netns", "exec", lab.settings.fabric, plait_command(), *line.split()]
+        config = subprocess.check_output(command, env=env, text=True)
+        laptop = Laptop(lab).up(config)
+        observer = Observer(lab, "--from joe", stack)
+        wait_until(
+            lambda: (
+                ask(laptop.namespace, db.v4, 5432) and any("joe db 5432" in each for each in observer.flows)
+            ),
+            "the connection is observed",
+            timeout_s=30,
+        )
+        assert "joe" in plait(lab, "who db --port 5432 -q").stdout.split()
+        changes = site.audited("boss", 1)[0]["changes"]
+        assert ("device", "joe") in [(each["kind"], each["name"]) for each in changes]
+        assert "port 'joe' is a device" in site.refusal("joe:22")
+    private_key = re.findall(r"PrivateKey = (\S+)", config)[0]
+    assert not any(private_key in (tmp_path / each).read_text() for each in ("audit.log", "server.log"))
+    plait(lab, "device delete joe")
+
+
+@slow
+def test_a_device_connects_at_its_endpoint_until_its_host_is_uninstalled(lab, db):
+    h1 = lab.host("h1")
+    address = re.findall(r"Endpoint = (.*):", plait(lab, "device add first --network web").stdout)[0]
+    redirect = "type nat hook prerouting priority dstnat; udp dport 4500 redirect to :7953;"
+    h1.run("nft", f"table inet own {{ chain in {{ {redirect} }}; }}")
+    config = plait(lab, f"device add max --network web --group admins --endpoint {address}:4500").stdout
+    assert f"Endpoint = {address}:4500" in config
+    connects(laptop := Laptop(lab).up(config), db.v4)
+    h1.kill_agent()
+    (key,) = h1.directory.rglob("devices.key")
+    options = Config(host="h1", ovsdb=f"unix:{h1.switch.db_socket}", state_dir=key.parent)
+    netns.inside(h1.namespace, partial(devices_host.remove, options))
+    is_cut(laptop, db.v4)
+    wait_until(lambda: ":7953" not in h1.run("ss", "-Hlun"), "the port is closed")
+    assert not key.exists()
+    assert not netns.exists(namespace_on(lab, "h1"))
+    h1.run("nft", "delete table inet own")
+    plait(lab, "device delete first max")
+    lab.start_agents()
+
+
+@slow
+def test_a_device_cannot_send_from_the_address_of_another(lab, db):
+    eve = Laptop(lab).up(plait(lab, "device add eve --network web --group admins").stdout)
+    plait(lab, "device add bob --network web --group admins")
+    end = lab.endpoint("open", network="web", host="h1")
+    own, others = (shown(lab, each)["addresses"][0] for each in ("eve", "bob"))
+    netns.ip_batch([f"address add {others}/32 dev lo"], namespace=eve.namespace)
+    connects(eve, db.v4)
+    udp = partial(socket.socket, type=socket.SOCK_DGRAM)
+    with netns.inside(end.namespace, udp) as server:
+        server.bind((end.v4, 9))
+        server.settimeout(10)
+        for source in (own, others, own):
+            with netns.inside(eve.namespace, udp) as client:
+                client.bind((source, 0))
+                client.sendto(b"!", (end.v4, 9))
+            if source == own:
+                assert server.recvfrom(1)[1][0] == own
     plait(lab, "device delete eve bob")
 
 
