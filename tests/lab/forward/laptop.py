@@ -83,11 +83,11 @@ class Site:
         with (
             errors.open("w") as file,
             subprocess.Popen(
-                command,
+                # gRPC, the client of etcd, aborts in the fork that a `preexec_fn` needs.
+                ["env", "--default-signal=INT", *command],
                 env=environment,
                 stdout=subprocess.PIPE,
                 stderr=file,
-                preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
             ) as process,
         ):
             try:
