@@ -105,7 +105,7 @@ STATUS: "Hook[Callable[[Store], Awaitable[Sequence[ObjectOverview]]]]" = Hook("s
 OPENINGS: "Hook[Callable[[Config], Iterable[Opening]]]" = Hook("host:openings")
 """Ports that the host's firewall must allow, for `plait cluster firewall`."""
 REMOVAL: "Hook[Callable[[Config], None]]" = Hook("host:remove")
-"""The removal of its devices and keys from a host that leaves. Raises NamespaceUnusable, OSError."""
+"""The removal of its parts from a host that leaves. Raises MachineError, NamespaceUnusable, OSError."""
 
 
 class Command(NamedTuple):
@@ -171,7 +171,7 @@ FEATURES = (
     ),
     Feature(
         "https",
-        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
+        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, REMOVAL),
         (
             Command("http", "Host names at which services are served by HTTPS.", _ACCESS, before="floating"),
             Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),

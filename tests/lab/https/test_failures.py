@@ -92,6 +92,22 @@ def test_a_proxy_is_removed_whole_and_its_next_set_up_has_the_certificates(
     assert stage.ca.issued() == issued
 
 
+def test_the_next_agent_completes_a_removal_that_was_interrupted(lab, stage: Stage, name: str) -> None:
+    h1, proxy = lab.host("h1"), stage.proxies["h1"]
+    h1.kill_agent()
+    proxy.kill()
+    unfinished = (h1.directory / "state/proxy.json").rename(h1.directory / "state/proxy.unfinished")
+    start_agent(stage)
+    try:
+        wait_until(lambda: not unfinished.exists(), "the removal is complete")
+        assert not netns.exists(proxy.namespace)
+        assert plait(h1, "proxy", "list", "-q").split() == ["h2"]
+        wait_until(lambda: is_free(h1.namespace, 443), "the port is free")
+    finally:
+        proxy.set_up()
+    assert stage.browser.soon(name, stage.h1) == PAGE.decode()
+
+
 def test_the_firewall_of_the_host_does_not_close_the_ports(lab, stage: Stage, name: str) -> None:
     h1, rule = lab.host("h1"), ("INPUT", "-p", "tcp", "-m", "multiport", "--dports", "80,443", "-j", "DROP")
     h1.run("iptables", "--wait", "-I", *rule)

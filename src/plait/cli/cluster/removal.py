@@ -14,7 +14,6 @@ from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
-from plait.features.https import unit as proxy_unit
 from plait.frontends.host_networks import interface_of
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.mesh import Encryption
@@ -27,7 +26,7 @@ from plait.net.vswitch.index import OWNED
 
 
 def leave_mesh(config: Config) -> None:
-    """Remove the mesh's keys and devices, the host uplink, the proxy, the namespaces, and firewall rules.
+    """Remove the mesh's keys and devices, the host uplink, the namespaces, and firewall rules.
 
     Features remove theirs, too. The names follow from the host's name, which a member loses with the
     cluster's options. Raises ClickException.
@@ -38,7 +37,6 @@ def leave_mesh(config: Config) -> None:
         file.unlink()
     agent = {"ovsdb": config.ovsdb, "bridge": config.bridge, "host": config.host}
     try:
-        proxy_unit.remove_from(config)
         if link.belongs_to(uplink.owner_of(config)):
             run(*_vsctl(config), "--if-exists", "del-port", link.TO_SWITCH, may_fail=True)
         uplink.leave(config)

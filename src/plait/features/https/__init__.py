@@ -7,4 +7,5 @@ fields.py      the fields that operations.py (commands, REST) and manifest.py sh
 diagnose.py    routes in events; states.py: routes in `plait status`
 agent.py       starts and stops proxy/, which only hosts with a proxy import
 commands.py    `plait proxy`; unit.py: Caddy as a service of systemd
+host.py        removes the proxy from a host that leaves
 """

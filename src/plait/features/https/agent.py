@@ -1,7 +1,12 @@
-"""The agent's part in HTTPS: it runs this host's proxy while the host has settings for one."""
+"""The agent's part in HTTPS: it runs this host's proxy while the host has settings for one.
+
+The settings are in the unfinished file during a set-up and a removal. If only that file exists, one of the
+two has failed or was interrupted, and the agent removes the leftovers at its start.
+"""
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -10,16 +15,24 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.features.https.model import ABILITY
-from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of, settings_file
+from plait.features.https.settings import (
+    COMPONENT,
+    ProxySettings,
+    namespace_of,
+    settings_file,
+    unfinished_file,
+)
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.plugging import read_call
 from plait.net.files import write_secret
 from plait.net.namespaces import NamespaceUnusable
+from plait.retry import Retry
 
 if TYPE_CHECKING:
     from plait.features.https.proxy.proxy import Proxy
 
 _FAILURES = (*REFUSALS, NamespaceUnusable, OSError)
+_LEFTOVERS = "leftovers of the proxy"
 
 
 class RouteSupport(Part):
@@ -34,6 +47,7 @@ class ProxyCalls(Part):
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self._file = settings_file(driver.config)
+        self._unfinished = unfinished_file(driver.config)
         self._proxy: Proxy | None = None
         self._settings: ProxySettings | None = None
         self._changing = asyncio.Lock()
@@ -46,6 +60,7 @@ class ProxyCalls(Part):
         try:
             self._settings = msgspec.json.decode(self._file.read_bytes(), type=ProxySettings)
         except FileNotFoundError:
+            await self._remove_leftovers()
             await self._is_enabled.wait()
         except (OSError, msgspec.DecodeError) as error:
             problem = f"{self._file} can't be read ({error}): run 'plait proxy setup' again"
@@ -72,29 +87,57 @@ class ProxyCalls(Part):
         }
 
     async def _set_up(self, request: dict[str, Any]) -> None:
-        """Answer once the host's ports 80 and 443 are the proxy's. A first set-up that fails is undone."""
+        """Answer once the host's ports 80 and 443 are the proxy's. A set-up that fails changes nothing."""
         settings = read_call("proxy setup", request, ProxySettings)
         async with self._changing:
             try:
-                await self._loaded().set_up(settings)
-                write_secret(self._file, msgspec.json.encode(settings))
+                write_secret(self._unfinished, msgspec.json.encode(settings))
+                await self._loaded().prepare()
+                self._unfinished.replace(self._file)
             except BaseException as error:
-                if self._settings is None:
-                    await asyncio.shield(self._loaded().remove(may_fail=True))
+                with suppress(NotNow, OSError):
+                    if self._file.exists():
+                        self._unfinished.unlink()
+                    else:
+                        await asyncio.shield(self._take_down())
                 if isinstance(error, _FAILURES):
                     raise NotNow(str(error)) from None
                 raise
             self._settings = settings
+            self._loaded().use(settings)
+            self._driver.engine.faults.clear(_LEFTOVERS)
             self._is_enabled.set()
 
     async def _remove(self, request: dict[str, Any]) -> None:
         async with self._changing:
-            try:
-                self._file.unlink(missing_ok=True)
-                self._settings = None
-                await self._loaded().remove()
-            except _FAILURES as error:
-                raise NotNow(f"the proxy is not removed whole ({error}): run this again") from None
+            await self._take_down()
+
+    async def _remove_leftovers(self) -> None:
+        """Return once an unfinished proxy is removed, or set up again."""
+        retry = Retry()
+        while self._unfinished.exists():
+            await self._driver.engine.gate.opened()
+            async with self._changing:
+                with suppress(NotNow):
+                    if self._settings is None:
+                        await self._take_down()
+                    return
+            await retry.pause()
+
+    async def _take_down(self) -> None:
+        """Remove the proxy. Raises NotNow; then the leftovers are a fault of the host."""
+        faults = self._driver.engine.faults
+        try:
+            with suppress(FileNotFoundError):
+                self._file.replace(self._unfinished)
+            self._settings = None
+            await self._loaded().remove()
+            self._unfinished.unlink(missing_ok=True)
+        except _FAILURES as error:
+            problem = f"the proxy is not removed whole ({error}): run 'plait proxy remove' again"
+            faults.set(_LEFTOVERS, problem)
+            raise NotNow(problem) from None
+        faults.clear(_LEFTOVERS)
 
 
 def parts(driver: Driver) -> Iterator[Part]:

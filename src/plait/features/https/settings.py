@@ -38,6 +38,11 @@ def settings_file(config: "Config") -> Path:
     return config.state_dir / "proxy.json"
 
 
+def unfinished_file(config: "Config") -> Path:
+    """Return the file that has the settings while a set-up or a removal is not complete."""
+    return config.state_dir / "proxy.unfinished"
+
+
 def namespace_of(config: "Config") -> str:
     """Return the name of the proxy's network namespace."""
     from plait.net.host_services import digest_of  # Listings import this module.

@@ -7,7 +7,6 @@ import hashlib
 import shutil
 from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,12 +14,9 @@ from plait.cluster import services
 from plait.cluster.files import write
 from plait.cluster.steps import Say
 from plait.features.https.proxy import caddy_config
-from plait.features.https.settings import ProxySettings, namespace_of, settings_file
+from plait.features.https.settings import ProxySettings
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import namespaces
-
-if TYPE_CHECKING:
-    from plait.agent.options.config import Config
 
 UNIT = "plait-proxy.service"
 CONFIGURATION = Path("/etc/plait-proxy")
@@ -125,14 +121,6 @@ def remove() -> None:
         services.define(UNIT, None)
         _delete(CONFIGURATION)
         _delete(RUN_DIR)
-
-
-def remove_from(config: "Config") -> None:
-    """Remove the proxy of a host whose agent is stopped for good. Raises NamespaceUnusable, too."""
-    if settings_file(config).exists():
-        remove()
-        namespaces.remove(namespace_of(config))
-        settings_file(config).unlink()
 
 
 def delete_certificates() -> None:

@@ -82,25 +82,28 @@ class Proxy:
             group.create_task(self._keep_serving())
             group.create_task(self._follow_routes())
 
-    async def set_up(self, settings: ProxySettings) -> None:
-        """Use these settings; return once the proxy has its public port. Raises `FAILURES`."""
+    async def prepare(self) -> None:
+        """Return once the proxy has its public port. Raises `FAILURES`."""
         async with self._wiring_turn:
             await self._wire()
-            self._settings = settings
+
+    def use(self, settings: ProxySettings) -> None:
+        """Serve with these settings from now on."""
+        self._settings = settings
         self._store_changed.set()
 
-    async def remove(self, *, may_fail: bool = False) -> None:
-        """Remove the ports and the namespace. Raises `FAILURES`, unless it `may_fail`."""
+    async def remove(self) -> None:
+        """Remove the ports and the namespace. Raises `FAILURES`."""
         async with self._wiring_turn, self._caddy_turn:
             self._settings = self._wiring = self._sites = None
             self._reloads, self._certificates = Reloads(), {}
             self._site.engine.faults.clear(COMPONENT)
             self._report(ports="", caddy="")
-            with suppress(*(FAILURES if may_fail else ())):
-                try:
-                    await self._ports.remove()
-                finally:
-                    await to_its_end(partial(namespaces.remove, self._namespace))
+            try:
+                await self._ports.remove()
+            finally:
+                self._ports.known.clear()
+                await to_its_end(partial(namespaces.remove, self._namespace))
 
     async def check(self) -> None:
         """Give Caddy its configuration if it lacks it, and report the state of Caddy and the certificates."""
