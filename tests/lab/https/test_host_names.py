@@ -9,6 +9,7 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_silent
 from tests.lab.https.stage import Stage
 
+from plait.features.https.model import MAX_NAME
 from plait.features.https.proxy.addresses import PROXIES, aliases
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4, FAR_V6
@@ -140,3 +141,11 @@ def test_a_command_and_a_file_route_to_a_service_of_ipv6(lab, stage: Stage, tmp_
     plait(h1, "http", "delete", by_command)
     wait_until(lambda: stage.browser.request(by_command, stage.h1).status == 0, "the name is gone")
     assert stage.browser.soon(by_file, stage.h1) == PAGE.decode()
+
+
+@pytest.mark.slow
+def test_the_longest_host_name_gets_a_certificate(stage: Stage) -> None:
+    name = ".".join(("a" * 63, "b" * 63, "c" * 63, "d" * 63, "example.com"))[-MAX_NAME:]
+    stage.ca.records[name] = stage.h1
+    stage.run(stage.network(), "app", f"plait.http={name}")
+    assert stage.browser.soon(name, stage.h1) == stage.browser.soon(name, stage.h2) == PAGE.decode()

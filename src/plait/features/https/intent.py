@@ -42,7 +42,12 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
     async def find(self, ref: str) -> tuple[HttpRoute, Revision]:
         """Return a route and its record's revision. Raises NotFound, Invalid."""
-        return await super().find(host_name(ref) if "." in ref else ref)
+        if "." not in ref:
+            return await super().find(ref)
+        found = await self._owner(name := host_name(ref))  # It may be longer than the names of other objects.
+        if found is None or found[0].project != self.project:
+            raise names.not_found(HttpRoute, self.project, name)
+        return found
 
     async def list(self) -> list[HttpRoute]:
         """Return all of the project, by name."""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from plait.features.https.model import HTTP_PORT, host_name, port_of
 from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join
+from plait.frontends.engines.serving import shortened
 from plait.intent import Intent, IntentError, NotFound
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -26,7 +27,7 @@ def parse(text: str) -> dict[str, int | None]:
     """Return the host names of a label, each with the container's port if it is given. Raises Invalid."""
     found: dict[str, int | None] = {}
     for item in text.replace(",", " ").split():
-        written, _, digits = item.rpartition(":")
+        written, _, digits = item.removesuffix("/").rpartition(":")
         has_port = digits.isascii() and digits.isdecimal() and len(digits) <= 5 and bool(written)
         name, port = (host_name(written), int(digits)) if has_port else (host_name(item), None)
         checks.in_range(port, 1, 65535, "port")
@@ -88,7 +89,7 @@ async def _route(
         target = number or container_port(name, settings.exposed)
         own = ContainerSettings(
             # With its dots, the service's name would hide the public one in its network's DNS.
-            service=name.replace(".", "_"),
+            service=shortened(name.replace(".", "_")),
             ports=(ServicePort(Protocol.TCP, HTTP_PORT, target),),
             health=settings.health,
             is_auxiliary=True,

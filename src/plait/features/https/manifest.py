@@ -19,6 +19,10 @@ class HttpRouteObject(HttpRouteFields, NamedObject):
     exposes = True
 
     @classmethod
+    def check_name(cls, name: str) -> None:
+        host_name(name)
+
+    @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         """The routes of labels are left out, so files neither export nor prune them."""
         return (cls.of(each, entities) for each in entities.own(HttpRoute) if not each.is_declared)

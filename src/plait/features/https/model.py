@@ -17,8 +17,9 @@ GROUP = "plait-proxy"
 PROXY_PROJECT, PROXY_NETWORK = host_uplink.PROJECT, "proxy"
 """The network in which each proxy has its public port. Its ports are the only list of the proxies."""
 HTTP_PORT, HTTPS_PORT = 80, 443
-MAX_NAME = 63
-"""Characters of a host name, which is also the name of an object."""
+MAX_NAME = 239
+"""Characters of a host name. The DNS allows 253, but Caddy's file issue_cert_NAME.lock must fit in 255."""
+_MAX_LABEL = 63
 
 _LABEL = r"[a-z0-9]([a-z0-9-]*[a-z0-9])?"
 _HOST_NAME = re.compile(rf"({_LABEL}\.)+(?=[a-z]){_LABEL}")
@@ -45,20 +46,27 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         for each in (self.id, self.service, self.project, *self.containers):
             checks.name(each, "id")
-        checks.name(self.name, "host name")  # So no record has a placeholder or a wildcard for Caddy.
+        if host_name(self.name) != self.name:  # So no record has a placeholder or a wildcard for Caddy.
+            raise Invalid(f"host name {self.name!r} has another spelling: write {host_name(self.name)}")
         checks.in_range(self.port, 1, 65535, "port")
 
 
 def host_name(text: str) -> str:
     """Return the one spelling of a host name: lower-case ASCII without a final dot. Raises Invalid."""
-    name = text.strip().lower().removeprefix("https://").removesuffix("/").removesuffix(".")
+    name = re.sub(r"^https?://", "", text.strip().lower()).removesuffix("/").removesuffix(".")
     shown = f"host name {text[:80]!r}"
+    if "/" in name or ":" in name:
+        raise Invalid(
+            f"{shown} is more than a name: write it like shop.example.com, without a port or a path"
+        )
     if name.startswith("*."):
         raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove: list each name")
     if not name.isascii():
         name = _punycode(name, shown)
     if len(name) > MAX_NAME:
         raise Invalid(f"{shown} has {len(name)} characters: {MAX_NAME} is the most")
+    if (longest := max(map(len, name.split(".")))) > _MAX_LABEL:
+        raise Invalid(f"{shown} has a part of {longest} characters: {_MAX_LABEL} is the most between dots")
     if not _HOST_NAME.fullmatch(name):
         raise Invalid(f"{shown} can't have a certificate: write a DNS name like shop.example.com")
     return name

@@ -15,7 +15,7 @@ from plait.intent import Intent
 from plait.intent.errors import NotFound
 from plait.intent.lookup.names import Named, record_key
 from plait.intent.networks.qos import QosChange
-from plait.model import host_uplink, spelling
+from plait.model import checks, host_uplink, spelling
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, PortAnnex
 from plait.model.topology import span
@@ -282,6 +282,11 @@ class NamedObject(ManifestObject):
     """The attribute of `Intent` that creates, changes and deletes the objects."""
 
     name: str
+
+    @classmethod
+    def check_name(cls, name: str) -> None:
+        """Raise Invalid for a key of the section that can't name such an object."""
+        checks.name(name, cls.kind)
 
     @property
     def label(self) -> str:

@@ -116,7 +116,7 @@ class _StatementReader:
             for name, each in _mapping(node, place).items():
                 below = place.below(name, each)
                 try:
-                    checks.name(name, kind.kind)
+                    kind.check_name(name)
                 except Invalid as error:
                     raise below.error(error) from None
                 self._object(kind, each, below, name=name)

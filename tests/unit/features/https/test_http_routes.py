@@ -8,7 +8,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from plait.features.https import label
-from plait.features.https.model import HttpRoute, host_name
+from plait.features.https.model import MAX_NAME, HttpRoute, host_name
 from plait.features.https.proxy.caddy_config import Target
 from plait.features.https.proxy.reloads import LINGERS_S, ORDER_TAKES_S, Reloads
 from plait.intent import Intent, Taken
@@ -18,9 +18,10 @@ from plait.model.codec import decode
 from plait.store.memory import MemoryStore
 
 NAME = "shop.example.com"
+LONGEST = ".".join(("a" * 63, "b" * 63, "c" * 63, "d" * 63, "example.com"))[-MAX_NAME:]
 
 
-@pytest.mark.parametrize("text", [NAME, " Shop.Example.COM. ", f"https://{NAME}/"])
+@pytest.mark.parametrize("text", [NAME, " Shop.Example.COM. ", f"https://{NAME}/", f"HTTP://{NAME}"])
 def test_a_host_name_has_one_spelling(text: str) -> None:
     assert host_name(text) == NAME
 
@@ -98,3 +99,33 @@ def test_a_reload_waits_only_for_changes_that_close_nothing() -> None:
     assert reloads.sites(same_service, {"a.test"}, 1) == same_service
     assert reloads.sites({}, set(), 2) == one
     assert reloads.sites({}, set(), 2 + LINGERS_S) == {}
+
+
+def test_a_label_takes_urls() -> None:
+    assert label.parse(f"http://{NAME}, https://a.test:8080/") == {NAME: None, "a.test": 8080}
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        (f"{NAME}/cart", "without a port or a path"),
+        (f"{NAME}:8080", "without a port or a path"),
+        (f"{'a' * 64}.com", "a part of 64 characters"),
+        (f"a{LONGEST}", f"{MAX_NAME} is the most"),
+    ],
+)
+def test_a_refusal_names_the_fault_of_the_host_name(text: str, says: str) -> None:
+    with pytest.raises(Invalid, match=says):
+        host_name(text)
+
+
+def test_the_longest_host_name_works_in_commands_and_files(plait, refused, tmp_path) -> None:
+    plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24")
+    plait.ok("service", "create", "shop", "--network", "web", "--port", "80")
+    plait.ok("http", "create", LONGEST, "--service", "shop")
+    refused("http", "delete", LONGEST, "--project", "other", says="there is no http route")
+    (file := tmp_path / "net.yaml").write_text(plait.ok("export").out)
+    plait.ok("http", "delete", LONGEST)
+    plait.ok("apply", "-f", str(file))
+    assert plait.ok("http", "show", LONGEST, "-o", "json").json["name"] == LONGEST
+    assert plait.audit() == []
