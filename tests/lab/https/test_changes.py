@@ -116,3 +116,23 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
             stage.browser.soon(third, stage.h1)
             saved = (stage.proxies["h1"].folder / "caddy/autosave.json").read_text()
             assert STREAMS_OUTLIVE_RELOAD not in saved or echoes(opened)
+
+
+def test_a_release_with_another_port_takes_the_name_over(stage: Stage) -> None:
+    """Another port of the container counts at once; another port of the service, when the old one is gone."""
+    name, web, docker = stage.name(), stage.network(), stage.engines["h2"].docker
+
+    def server() -> str:
+        return str(json.loads(stage.browser.soon(name, stage.h1))["server"])
+
+    stage.run(web, "v1", "plait.service=shop:80:3000", f"plait.http={name}:3000", port=None)
+    stage.run(web, "v2", "plait.service=shop:80:4000", f"plait.http={name}:4000", port=None)
+    with stage.application("v2", port=4000):
+        assert server() == "v2"
+        docker("rm", "--force", "v1")
+    stage.run(web, "v3", "plait.service=shop:5000", f"plait.http={name}:5000", port=None)
+    with stage.application("v3", port=5000):
+        stage.wait_for_problem("'v3'", f"{name!r} is routed to port 80 of service 'shop' already")
+        docker("rm", "--force", "v2")
+        assert server() == "v3"
+        stage.wait_until_well()
