@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, TypedDict
 import msgspec
 
 from plait.intent.cluster.host_states import HostState
-from plait.intent.errors import counted
+from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import ServiceState, state_of
 from plait.model.checks import Invalid
@@ -29,6 +29,7 @@ from plait.model.entities import (
 from plait.model.external import Publication
 from plait.model.membership import Admission
 from plait.model.mesh import IN_FRAGMENTS
+from plait.model.policy import GROUPS_CONTAINERS, Group
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Item, Store
@@ -225,6 +226,20 @@ def publication_problems(
     for host in hosts:
         if host.alive and host.health is not None:
             yield from (each for each in host.health.problems if each.kind == PUBLISHED)
+
+
+async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
+    """Return a problem for each group that names containers, while an agent is too old to obey that."""
+    older = [each.host.name for each in hosts if each.live and GROUPS_CONTAINERS not in each.live.abilities]
+    if not older:
+        return []
+    naming = (await store.snapshot(keys.containers.prefix())).items
+    groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
+    text = (
+        f"the containers that it names start unfiltered on {some('host', older)} with an older agent: "
+        "upgrade it, and then restart podman's containers there"
+    )
+    return [Problem(kind="group", name=each.name, project=each.project, text=text) for each in groups]
 
 
 async def admission_problems(store: Store) -> list[Problem]:

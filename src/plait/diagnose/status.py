@@ -24,6 +24,7 @@ from plait.diagnose.problems import (
     PairOfHosts,
     admission_problems,
     bound_ports,
+    group_problems,
     pairs_of,
     publication_problems,
     reported_problems,
@@ -232,6 +233,7 @@ async def overview(store: Store) -> Overview:
     ports = await bound_ports(store)
     floating, published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
     of_objects = (
+        *await group_problems(store, known),
         *await service_problems(store, known, ports),
         *publication_problems(published.items, known, ports),
     )
