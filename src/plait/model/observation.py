@@ -265,7 +265,8 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
 
     `sequence` numbers the samples' reports; `stage` is the one that the host has carried out; `problem` is
     the reason why it can't observe now. `has_gap`: the switch was unavailable for a time. `missed`:
-    the samples of new connections in this run that exceeded the rates.
+    the samples of new connections in this run that exceeded the rates. `unsampled`: the other allowed
+    packets that did, among which may be the first datagram of an unfiltered port.
     """
 
     kind: ClassVar[str] = "report"
@@ -278,3 +279,4 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     samples: tuple[Sample, ...] = ()
     drops: tuple[tuple[Cause, int], ...] = ()
     missed: int = 0
+    unsampled: int = 0

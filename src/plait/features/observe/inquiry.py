@@ -66,7 +66,8 @@ class Inquiry:
     """An observation that is in the store. Its methods raise StoreError.
 
     `samples` arrive with their hosts; the caller removes those that it has used. `saturated`: the hosts that
-    have sent a full report, and so may have left out samples.
+    have sent a full report, and so may have left out samples. `lost_reports`: the number of reports with
+    samples that never arrived.
     """
 
     def __init__(
@@ -88,6 +89,7 @@ class Inquiry:
         self._runs: dict[tuple[str, str], Report] = {}
         self.samples: list[tuple[str, Sample]] = []
         self.saturated: set[str] = set()
+        self.lost_reports = 0
 
     @property
     def answering(self) -> list[str]:
@@ -119,6 +121,11 @@ class Inquiry:
     def missed(self) -> int:
         """The samples of new connections that exceeded the hosts' rates, since the start."""
         return sum(each.missed for each in self._runs.values())
+
+    @property
+    def unsampled(self) -> int:
+        """The other allowed packets that exceeded the hosts' rates, since the start."""
+        return sum(each.unsampled for each in self._runs.values())
 
     @property
     def interrupted(self) -> set[str]:
@@ -178,6 +185,8 @@ class Inquiry:
             report = Report(run="", problem=f"its report is unreadable ({error})")
         before = self._runs.get((host, report.run))
         if before is None or before.sequence != report.sequence:
+            known = 0 if before is None else before.sequence
+            self.lost_reports += max(0, report.sequence - known - bool(report.samples))
             self.samples += ((host, each) for each in report.samples)
             if report.samples and len(report.samples) >= self._observation.samples:
                 self.saturated.add(host)

@@ -133,11 +133,13 @@ class HostObservation:
         """Join equal samples. In a full report, a rare cause takes the place of the most frequent one."""
         sample = self._names.named(sample)
         if sample not in self._samples and len(self._samples) >= self.observation.samples:
-            self.counters.missed += sample.verdict is Verdict.ALLOW
             causes = Counter(each.cause for each in self._samples)
             if not causes or sample.cause in causes:
+                self.counters.missed += sample.verdict is Verdict.ALLOW
                 return
-            del self._samples[max(reversed(self._samples), key=lambda each: causes[each.cause])]
+            evicted = max(reversed(self._samples), key=lambda each: causes[each.cause])
+            self.counters.missed += evicted.verdict is Verdict.ALLOW
+            del self._samples[evicted]
         time, packets = self._samples.get(sample, (now, 0))
         self._samples[sample] = time, packets + 1
 
@@ -157,6 +159,7 @@ class HostObservation:
                 for each, (at, n) in samples.items()
             ),
             missed=self.counters.missed,
+            unsampled=self.counters.unsampled,
             drops=tuple(self.counters.drops.items()),
         )
         return None if self.reported is not None and report == replace(self.reported, samples=()) else report
@@ -205,7 +208,7 @@ class DropCounters:
     def __init__(self) -> None:
         self.drops = Counter[Cause]()
         self.has_gap = False
-        self.missed = 0
+        self.missed = self.unsampled = 0
         self._last: Mapping[int, MeterStats] | None = None
 
     def interrupt(self) -> None:
@@ -219,9 +222,14 @@ class DropCounters:
         if last is None or observed is None or not observed.counted:
             return
         of = observed.observation
-        opening = lane_meter(of, Lane.OPENING).id
-        if opening in last and opening in meters:
-            self.missed += max(0, meters[opening].n_dropped_packets - last[opening].n_dropped_packets)
+
+        def over_rate(lane: Lane) -> int:
+            id = lane_meter(of, lane).id
+            before, now = (each[id].n_dropped_packets if id in each else 0 for each in (last, meters))
+            return max(0, now - before)
+
+        self.missed += over_rate(Lane.OPENING)
+        self.unsampled += over_rate(Lane.STREAM) + over_rate(Lane.DATAGRAM)
         own = ((counter(of, index).id, cause) for index, cause in enumerate(observed.counted))
         for id, cause in (*own, *_limits(view, of)):
             before, now = (_packets(each.get(id), cause) for each in (last, meters))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.apps.observing import Lane
+from plait.apps.observing import Lane, lane_meter
 from plait.apps.taps import Tap, number_of
 from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.packets import EndpointIndex, TappedPacket
@@ -12,6 +12,7 @@ from plait.model.observation import Cause, Filter, Observation, Reason, Selector
 from plait.model.view.records import Change
 from plait.model.view.view import View
 from plait.wire.conversation import Conversation
+from plait.wire.openflow.multipart import MeterStats
 
 
 def watch_of(project: str) -> HostObservation:
@@ -44,6 +45,23 @@ def test_a_report_is_bounded_and_has_the_rare_cause_and_is_written_once() -> Non
     found = [(each.cause.reason, each.packets) for each in report.samples]
     assert found == [*[(Reason.NO_ROUTE, 1)] * 9, (Reason.TOO_BIG, 1)]
     assert watch.take_report(Stage.WATCH, "") is None
+
+
+def test_a_report_counts_the_allowed_packets_that_have_no_sample() -> None:
+    watch = watch_of("default")
+    observed = watch.record()
+    for port in range(1, 13):
+        packet = dropped(Reason.NO_GROUP, port)
+        watch.receive(
+            TappedPacket(b"", packet.headers, {**packet.fields, "reg4": int(Tap.ALLOW)}), Lane.DATAGRAM, 100
+        )
+    watch.receive(dropped(Reason.TOO_BIG, 1), Lane.DROP, 100)
+    ids = [lane_meter(watch.observation, each).id for each in (Lane.OPENING, Lane.STREAM, Lane.DATAGRAM)]
+    for over in (1, 101):
+        watch.counters.read(View("h1"), observed, {id: MeterStats(id, 0, 0, over, 0) for id in ids})
+    report = watch.take_report(Stage.WATCH, "")
+    assert report is not None
+    assert (report.missed, report.unsampled) == (2 + 1 + 100, 200)
 
 
 @pytest.mark.parametrize(
