@@ -7,6 +7,7 @@ Rule 4: everything that stays by rule 1 and that pruning would change is reporte
 Rule 5: a blank removes nothing: where it would, the files are refused.
 Rule 6: the ports of running containers are in the groups that name them, and leave those that no longer do.
 Rule 7: a port that another object owns is left to that object, and keeps nothing from being pruned.
+Rule 8: pruning takes a container out of a group that names it only if the files name it in another one.
 """
 
 from collections import defaultdict
@@ -16,6 +17,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from plait.fields.table import Field, fields_of
+from plait.intent.errors import some
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
 from plait.manifest.kinds.policy import GroupObject
@@ -88,11 +90,30 @@ def desired(
     kept = _kept(objects, project, world) | _left_out(objects, in_lists, project, world)
     objects = {key: objects[key] for key in stated} | objects | {key: project.objects[key] for key in kept}
     objects |= {key: project.objects[key] for key in project.owned - objects.keys()}
+    _refuse_unnamed(objects, stated, project)
     objects |= _regrouped(objects, stated, project)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
     return DesiredState(
         objects, stated, kept, kept_fields, {each.workload for each in project.containers.values()}
     )
+
+
+def _named_containers(objects: Iterable[ManifestObject]) -> set[str]:
+    return {name for each in objects if isinstance(each, GroupObject) for name in each.containers}
+
+
+def _refuse_unnamed(objects: Objects, stated: Mapping[ObjectKey, Statement], project: StoredProject) -> None:
+    """Raise Misstated if pruning resets the `containers` of a group against rule 8."""
+    named = _named_containers(objects[key] for key in stated)
+    for key, statement in stated.items():
+        before, after = project.objects.get(key), objects[key]
+        if not isinstance(before, GroupObject) or "containers" in statement.given:
+            continue
+        if lost := sorted(set(before.containers) - _named_containers([after]) - named):
+            raise statement.place.error(
+                f"--prune would take {some('container', lost)} out of {key}, and so out of its filter: "
+                "list its 'containers', or write 'containers: []'"
+            )
 
 
 def _regrouped(
@@ -231,8 +252,10 @@ def _kept(objects: Objects, project: StoredProject, world: ObjectIndex) -> dict[
     managed = sorted(project.managed(world.stated) - objects.keys())
     kept = dict.fromkeys(managed, _MANAGED)
     pending = [*objects.values(), *(project.objects[key] for key in kept)]
+    named = _named_containers(each for key, each in objects.items() if key in world.stated)
+    moved = {key for key, port in project.containers.items() if port.workload in named}
     for thing in pending:
-        naming = project.groups_naming(thing.key)
+        naming = project.groups_naming(thing.key) if thing.key in moved else ()
         needed = [key for key in thing.needs if not key.owner and key not in naming]
         needed += [
             each.key
