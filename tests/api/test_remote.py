@@ -1,6 +1,7 @@
 """The command line with PLAIT_SERVER."""
 
 import io
+import json
 import os
 import signal
 import subprocess
@@ -68,6 +69,19 @@ def test_files_come_from_the_client(plait, tmp_path):
     assert b"net/a.yaml" in plait("apply -f net")[2]
     (tmp_path / "net/a.yaml").write_bytes(plait("export")[1])
     assert plait("diff -f net --prune")[0] == 0
+
+
+@pytest.mark.slow
+def test_a_recording_is_kept_and_continued_at_the_client(plait, tmp_path):
+    watched = []
+    for _ in range(2):
+        code, rules, notes = plait("suggest --for 1s --record shop.traffic")
+        assert (code, b"watched project shop" in rules, b"watched" in notes) == (0, True, True)
+        watched.append(json.loads((tmp_path / "shop.traffic").read_bytes())["watched_s"])
+    assert 0 < watched[0] < watched[1]
+    (tmp_path / "rules.yaml").write_bytes(rules)
+    assert plait("suggest --traffic shop.traffic")[1] == rules
+    assert b"0 of 0 kinds" in plait("diff -f rules.yaml --traffic shop.traffic")[1]
 
 
 def test_the_socket_needs_no_token(served, plait, monkeypatch):

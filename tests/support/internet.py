@@ -2,7 +2,8 @@
 
     v4-7.ANY.NAME    192.0.2.7        v6-7.ANY.NAME    2001:db8:2::7 (the number is in hex there)
 
-The far namespace has all addresses of both prefixes, and no route to anything but the lab.
+The far namespace has all addresses of both prefixes, and no route to anything but the lab. Any other lab gets
+only the DNS server.
 """
 
 import selectors
@@ -87,12 +88,13 @@ class Internet:
     @contextmanager
     def serving(self, lab: Lab) -> Iterator[None]:
         """Serve during the block. DNS is at the fabric's address, which hosts and controllers reach."""
-        _route(lab)
         server = netns.inside(lab.settings.fabric, lambda: socket.socket(type=socket.SOCK_DGRAM))
         server.bind((upstream_of(lab), 53))
         self._selector.register(server, selectors.EVENT_READ, self._answer)
-        for listener in netns.inside(lab.outside.far, _listeners):
-            self._selector.register(listener, selectors.EVENT_READ, self._accept)
+        if lab.settings.outside:
+            _route(lab)
+            for listener in netns.inside(lab.outside.far, _listeners):
+                self._selector.register(listener, selectors.EVENT_READ, self._accept)
         stop, stopping = socket.socketpair()
         thread = threading.Thread(target=self._serve, args=(stop,), daemon=True)
         thread.start()

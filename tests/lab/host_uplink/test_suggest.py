@@ -1,70 +1,158 @@
 """Rules that are suggested from the traffic of a Compose project pass that traffic, and nothing else."""
 
 import subprocess
-from contextlib import ExitStack
-from itertools import permutations
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import address
 from tests.lab.host_uplink.conftest import plait, soon
-from tests.lab.host_uplink.servers import is_silent, serving
-from tests.lab.host_uplink.test_compose import all_engines, engines  # noqa: F401
+from tests.lab.host_uplink.servers import MOMENT_S, PATIENCE_S, ask, serving
+from tests.support.internet import Internet, resolve, upstream_of
 
-from plait.lab.host import plait_command
+from plait.features.suggest.recording import Recording, decoded
+from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.host import LabHost, plait_command
+from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 NAMES = ("proxy", "web", "db", "cache", "visitor")
-USED = {("proxy", "web"), ("web", "db"), ("web", "cache")}
+PORTS = (79, 80, 81, 443, 5432, 40000)
+API = "api.example.com"
+USED = [
+    ("proxy", "web", 80, None),
+    ("web", "db", 5432, None),
+    ("web", "cache", 81, b"?"),
+    ("web", "far", 443, None),
+]
+"""Sender, receiver, port, and the datagram unless it is TCP."""
+ALL = {each for each in product(NAMES, (*NAMES, "far"), PORTS, (None, b"?")) if each[0] != each[1]}
 SERVICE = "{image: lab, pull_policy: never, stop_signal: SIGKILL, command: [sleep, '600'], ports: [%s]}"
 
 
-def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab, engines, tmp_path: Path) -> None:  # noqa: F811
-    engine, h1, far = engines["h1"], lab.host("h1"), lab.provider.far
+@pytest.fixture
+def lab() -> Iterator[Lab]:
+    """A lab of its own, because the test restarts the store."""
+    with Lab.up(lab_name(), hosts=1, provider=True, store="etcd") as lab, (dns := Internet()).serving(lab):
+        dns.records = {each: [f"{each}. A {FAR_V4}"] for each in (API, "other.example.com")}
+        start_agent(lab)
+        lab.enable_host_uplink()
+        yield lab
+
+
+def start_agent(lab: Lab) -> None:
+    lab.start_agents(docker=True, dns_upstreams=upstream_of(lab))
+
+
+class Shop:
+    """The running containers, each with servers at all `PORTS`."""
+
+    def __init__(self, lab: Lab, engine, stack: ExitStack) -> None:
+        self._lab, namespaces = lab, engine.namespaces()
+        self._inside = {each: namespaces[f"shop-{each}-1"] for each in NAMES}
+        self._at = {each: address(engine, f"shop-{each}-1", "shop_default") for each in NAMES} | {
+            "far": FAR_V4
+        }
+        for name, namespace in (*self._inside.items(), ("far", lab.provider.far)):
+            stack.enter_context(serving(namespace, name, *PORTS))
+
+    def resolve(self, name: str) -> str:
+        return resolve(SimpleNamespace(namespace=self._inside["web"]), name)
+
+    def wait_until_up(self) -> None:
+        soon(self._lab.provider.far, self._lab.host("h1").address, 8080)
+        wait_until(lambda: self.resolve(API) == FAR_V4, "web resolves names outside", timeout_s=30)
+
+    def passing(self, attempts, patience_s: float = PATIENCE_S) -> set:
+        def passes(attempt) -> bool:
+            sender, receiver, port, udp = attempt
+            return bool(ask(self._inside[sender], self._at[receiver], port, udp=udp, patience_s=patience_s))
+
+        assert self.resolve(API) == FAR_V4
+        with ThreadPoolExecutor(20) as pool:
+            return {
+                each for each, is_open in zip(attempts, pool.map(passes, attempts), strict=True) if is_open
+            }
+
+    def check_rules(self) -> None:
+        assert ask(self._lab.provider.far, self._lab.host("h1").address, 8080).server == "proxy"
+        assert self.passing(USED) == set(USED)
+        assert self.passing(ALL - set(USED), MOMENT_S) == set()
+        assert self.resolve("other.example.com") == "NXDOMAIN"
+
+
+@contextmanager
+def recorder(host: LabHost, traffic: Path, rules: Path) -> Iterator[subprocess.Popen]:
+    command = ["env", *(f"{key}={each}" for key, each in host.env.items()), plait_command(), "suggest"]
+    command = ["ip", "netns", "exec", host.namespace, *command, "--record", str(traffic)]
+    with rules.open("w") as output, subprocess.Popen(command, stdout=output) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab: Lab, tmp_path: Path) -> None:
+    h1 = lab.host("h1")
+    engine = start_engines([h1], AS_INSTALLED)["h1"]
     file, traffic, rules = (tmp_path / each for each in ("compose.yaml", "shop.traffic", "rules.yaml"))
     services = (f"  {each}: {SERVICE % ('8080:80' if each == 'proxy' else '')}\n" for each in NAMES)
     file.write_text(
         f"services:\n{''.join(services)}networks:\n  default: {{driver: plait, ipam: {{driver: plait}}}}"
     )
 
-    def run(stack: ExitStack, *options: str) -> tuple[dict, dict]:
+    def up(stack: ExitStack, *options: str) -> Shop:
         engine.compose("-p", "shop", "-f", str(file), "up", "--detach", *options)
-        inside = {each: engine.namespaces()[f"shop-{each}-1"] for each in NAMES}
-        for name, namespace in inside.items():
-            stack.enter_context(serving(namespace, name, 80, 81))
-        return inside, {each: address(engine, f"shop-{each}-1", "shop_default") for each in NAMES}
+        (shop := Shop(lab, engine, stack)).wait_until_up()
+        return shop
 
-    def use() -> None:
-        assert all(soon(inside[one], at[other], 80).server == other for one, other in USED)
-        assert soon(far, h1.address, 8080).server == "proxy"
-        assert soon(inside["web"], FAR_V4, 7000).server == "far"
+    def recorded() -> Recording:
+        return decoded(traffic.read_bytes(), traffic.name)
 
-    with ExitStack() as stack, serving(far, "far", 7000), rules.open("w") as output:
-        inside, at = run(stack)
-        command = ["env", *(f"{key}={each}" for key, each in h1.env.items()), plait_command(), "suggest"]
-        recorder = subprocess.Popen(
-            ["ip", "netns", "exec", h1.namespace, *command, "--record", traffic], stdout=output
-        )
-        try:
-            wait_until(traffic.exists, "the recording has begun", timeout_s=60)
-            use()
-        finally:
-            recorder.terminate()
-        assert recorder.wait(60) == 0
+    def record(attempt) -> None:
+        def is_recorded() -> bool:
+            assert shop.passing([attempt])
+            return traffic.exists() and any(
+                each.edge.ports[0] == attempt[2] for each in recorded().connections
+            )
+
+        wait_until(is_recorded, f"{attempt} is recorded", timeout_s=60, every_s=0.5)
+
+    with ExitStack() as stack:
+        shop = up(stack)
+        assert shop.passing(ALL) == ALL
+        with recorder(h1, traffic, rules):
+            record(USED[0])
+        with recorder(h1, traffic, rules) as process:
+            record(USED[1])
+            h1.kill_agent()
+            start_agent(lab)
+            record(USED[2])
+            lab.storage.stop()
+            wait_until(lambda: h1.ask("status")["components"]["store"] != "ok", "the agent has no store")
+            lab.storage.start()
+            lab.wait_ready("h1")
+            record(USED[3])
+            shop.wait_until_up()
+            process.terminate()
+            assert process.wait(60) == 0
+        assert f"domain: {API}" in rules.read_text()
+        assert "missed: host h1 did not report" in rules.read_text()
         assert "0 of 5 kinds" in plait(h1, "diff", "-f", str(rules), "--traffic", str(traffic), status=3)
         plait(h1, "apply", "-f", str(rules))
-        use()
-        assert is_silent(inside["visitor"], at["db"], 80)
-    with ExitStack() as stack, serving(far, "far", 7000):
-        inside, at = run(stack, "--force-recreate")
-        use()
-        assert all(
-            is_silent(inside[a], at[b], 81 if (a, b) in USED else 80) for a, b in permutations(NAMES, 2)
+        # `apply` does not wait until the hosts have its last commit.
+        wait_until(
+            lambda: not shop.passing([(each, "far", 79, None) for each in NAMES], MOMENT_S), "h1 filters"
         )
-        assert is_silent(inside["db"], FAR_V4, 7000)
-    engine.compose("-p", "shop", "-f", str(file), "down")
-    rules.write_text("{}")
-    plait(h1, "apply", "-f", str(rules), "--prune")
+        wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
+        shop.check_rules()
+    with ExitStack() as stack:
+        up(stack, "--force-recreate").check_rules()

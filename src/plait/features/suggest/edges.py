@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.features.observe.rows import EndRow, FlowRow
-from plait.model import checks, spelling
+from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.observation import Verdict
@@ -35,6 +35,8 @@ PRIVATE = tuple(
 )
 """The addresses of networks and of the host uplink (RFC 1918, 2544, 4193, 4291). All others are public."""
 _LONGEST_NAME = 63
+_OF_DOMAIN_LABEL = "plait-domains-"
+"""Such a group is no node: its name changes with the label, and it takes no other rules."""
 
 
 class Kind(StrEnum):
@@ -135,7 +137,8 @@ def nodes_of(members: Collection[Member], groups: Iterable[str]) -> dict[Node, N
 
 
 def _folded(member: Member, sizes: Mapping[str, int]) -> Node:
-    smallest = min(member.groups, key=lambda each: (sizes[each], each), default=None)
+    own = (each for each in member.groups if not each.startswith(_OF_DOMAIN_LABEL))
+    smallest = min(own, key=lambda each: (sizes[each], each), default=None)
     if smallest is not None and (sizes[smallest] == 1 or not member.is_of_compose):
         return Node(Kind.GROUP, smallest, smallest)
     if member.service is not None and not member.is_of_compose:
@@ -272,9 +275,9 @@ def _peer(node: Node) -> dict[str, str]:
 
 
 def is_host_name(text: str) -> bool:
-    """Whether a name from the wire means only itself in a rule: a query may be for `*.example.com`."""
+    """Whether a name from the wire means only itself in a rule: a query may be for `*.a.example` or `a`."""
     try:
-        return checks.domain(text) == text
+        return checks.domain(text) == text == domains.domain(text)
     except Invalid:
         return False
 

@@ -107,7 +107,8 @@ class _Suggest(OperationCommand):
                     send(decoded(output.data, "the server's answer"))
 
             limit = [f"--for={lasts_s:.3f}"] if math.isfinite(lasts_s) else []
-            call(["suggest", "--follow", "--output=json", *limit], take)
+            if call(["suggest", "--follow", "--output=json", *limit], take) or not limit:
+                raise click.ClickException("the server has ended the watch: repeat the command")
 
         if ctx.params["follows"]:
             return call()

@@ -2,12 +2,13 @@
 
 Rule 1: a sample waits a moment, for the drop that may follow it and for the name of a new container.
 Rule 2: a deleted port stays known for a while, because samples arrive after it has gone.
+Rule 3: a part ends before its waiting samples, so a crash loses nothing of the time that counts as watched.
 """
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
 
 from plait.features.observe.inquiry import Inquiry, inquire
@@ -18,13 +19,14 @@ from plait.model import domains
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
-from plait.model.policy import Direction, Protocol
+from plait.model.policy import Direction, Group, Protocol
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
 from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_SYN
 
 PART_S, WAIT_S, NAMING_S, REMEMBERED_S = 2.0, 2.0, 15.0, 60.0
+_UNNAMED = "connections of containers without a name yet"
 
 
 async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], None]) -> None:
@@ -33,20 +35,22 @@ async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], Non
         recorder, deadline = Recorder(intent, inquiry), time.monotonic() + lasts_s
         following = asyncio.create_task(recorder.follow_ports())
         try:
-            send(await recorder.part())
+            await recorder.read(following)
+            send(recorder.part())
             while (now := time.monotonic()) < deadline:
                 while time.monotonic() < min(deadline, now + PART_S):
                     await inquiry.receive(min(deadline, now + PART_S))
-                if following.done():
-                    following.result()
-                send(await recorder.part())
-            send(await recorder.last_part())
+                await recorder.read(following)
+                send(recorder.part())
+            await recorder.finish(following)
         except asyncio.CancelledError:
             with suppress(StoreError):
-                send(await recorder.last_part())
+                await recorder.finish(following)
             raise
         finally:
             following.cancel()
+            if recorder.has_read:
+                send(recorder.part(wait_s=0, naming_s=0))
             await asyncio.wait([following])
 
 
@@ -61,7 +65,11 @@ class Recorder:
         self._waiting: list[tuple[float, Sample]] = []
         self._counted = Counter[str]()
         self._reporting: set[str | None] = set()
-        self._ended = time.time()
+        self._has_ports = asyncio.Event()
+        self._groups: Sequence[Group] = ()
+        self._networks: dict[str, str] = {}
+        self._ended = self._read_at = time.time()
+        self.has_read = False
 
     async def follow_ports(self) -> None:
         async with aclosing(follow(self._intent.store, keys.PORTS)) as events:
@@ -69,6 +77,7 @@ class Recorder:
                 if isinstance(event, Full):
                     for key, value in event.items.items():
                         self._take(key, value)
+                    self._has_ports.set()
                 elif isinstance(event, Changes):
                     for change in event.changes:
                         self._take(change.key, change.value)
@@ -79,27 +88,53 @@ class Recorder:
         elif (port := decode(Port, value)).project == self._intent.project:
             self._ports[port.id] = port
 
-    async def last_part(self) -> Recording:
-        await self._inquiry.reach(Stage.END)
-        return await self.part(wait_s=0, naming_s=0)
+    async def read(self, following: asyncio.Task[None]) -> None:
+        """Read all that a part needs of the store. `following` runs `follow_ports`. Raises StoreError."""
+        while not self._has_ports.is_set() and not following.done():
+            await self._inquiry.receive(time.monotonic() + 0.05)
+        if following.done():
+            following.result()
+        began = time.time()
+        self._groups = await self._intent.groups.list()
+        self._networks = {each.id: each.name for each in await self._intent.networks.list()}
+        self._read_at, self.has_read = began, True
 
-    async def part(self, *, wait_s: float = WAIT_S, naming_s: float = NAMING_S) -> Recording:
-        """Return all that is new since the last part. Raises StoreError."""
+    async def finish(self, following: asyncio.Task[None]) -> None:
+        """Get the hosts' last reports. Raises StoreError."""
+        await self._inquiry.reach(Stage.END)
+        await self.read(following)
+
+    def part(self, *, wait_s: float = WAIT_S, naming_s: float = NAMING_S) -> Recording:
+        """Return all that is new since the last part. It needs no store, so an outage loses no sample."""
         inquiry, now = self._inquiry, time.monotonic()
         for id in [id for id, at in self._deleted_at.items() if now - at > REMEMBERED_S]:
             self._ports.pop(id, None)
             del self._deleted_at[id]
         self._reporting.update(inquiry.answering)
-        part = Recording(project=self._intent.project, began=self._ended, ended=time.time())
-        await self._add_endpoints(part)
-        self._ended, part.watched_s = part.ended, max(0, part.ended - part.began)
+        part = Recording(project=self._intent.project, began=self._ended, ended=self._read_at)
+        self._add_endpoints(part)
+        totals = Counter(
+            {
+                "dropped packets": inquiry.drops.total(),
+                "new connections over the sampling rate": inquiry.missed,
+                "datagrams and packets of open connections over the sampling rate": inquiry.unsampled,
+                "reports of hosts that were lost": inquiry.lost_reports,
+            }
+        )
+        part.missed, self._counted = dict(totals - self._counted), totals
+        self._waiting += ((now, sample) for _, sample in inquiry.samples)
+        inquiry.samples.clear()
+        self._add_connections(part, now, wait_s=wait_s, naming_s=naming_s)
+        if self._waiting:
+            part.ended -= now - self._waiting[0][0] + PART_S
+        self._ended = part.ended = max(part.began, part.ended)
+        part.watched_s = part.ended - part.began
         hosts = {each.host for each in self._ports.values()}
         part.silent_s = {each: 0.0 for each in inquiry.interrupted if each in hosts}
         part.silent_s |= {each: part.watched_s for each in inquiry.silent if each in hosts}
-        totals = Counter({"dropped packets": inquiry.drops.total(), "samples over the rate": inquiry.missed})
-        missed, self._counted = totals - self._counted, totals
-        self._waiting += ((now, sample) for _, sample in inquiry.samples)
-        inquiry.samples.clear()
+        return part
+
+    def _add_connections(self, part: Recording, now: float, *, wait_s: float, naming_s: float) -> None:
         waiting, self._waiting = self._waiting, []
         dropped = {_packet(each) for _, each in waiting if each.verdict is Verdict.DROP}
         for at, sample in waiting:
@@ -107,24 +142,17 @@ class Recorder:
             is_named = all(each is None or _is_named(each) for each in ports)
             # The receiver's verdict follows the sender's, unless the receiver is outside.
             is_final = (sample.cause.direction is Direction.INGRESS) == (ports[1] is not None)
-            if (
-                sample.verdict is Verdict.DROP
-                or not is_final
-                or (not ports[1] and _packet(sample) in dropped)
-            ):
+            if sample.verdict is Verdict.DROP or (not ports[1] and _packet(sample) in dropped):
                 continue
             if now - at < (wait_s if is_named else naming_s):
                 self._waiting.append((at, sample))
-            elif is_named:
+            elif is_final and is_named:
                 part.connections += _connections(sample, *ports)
-            else:
-                missed["connections of containers without a name yet"] += 1
-        part.missed = dict(missed)
-        return part
+            elif is_final:
+                part.missed[_UNNAMED] = part.missed.get(_UNNAMED, 0) + 1
 
-    async def _add_endpoints(self, part: Recording) -> None:
-        groups = await self._intent.groups.list()
-        networks = {each.id: each.name for each in await self._intent.networks.list()}
+    def _add_endpoints(self, part: Recording) -> None:
+        groups, networks = self._groups, self._networks
         stateless = {each.id for each in groups if not each.stateful}
         named = [each for each in self._ports.values() if _is_named(each)]
         running = {node_of(each) for each in named if each.id not in self._deleted_at}
@@ -138,7 +166,8 @@ class Recorder:
         members = members_of(ports, {each.id: each.name for each in groups}, {})
         part.groups = {each.name: each.containers for each in groups}
         part.endpoints = [
-            Endpoint(each, network_of[at], at not in unclosable) for at, each in members.items()
+            Endpoint(each, network_of[at], at not in unclosable, at not in running)
+            for at, each in members.items()
         ]
 
 

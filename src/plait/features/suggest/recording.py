@@ -5,7 +5,7 @@ Rule 2: a connection that does not fit is counted as missed.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Annotated, Literal
 
@@ -21,7 +21,9 @@ from plait.model.policy import Protocol
 MAX_CONNECTIONS, MAX_OF_NODE, MAX_ENDPOINTS = 20_000, 2_000, 10_000
 MAX_CLIENTS, MAX_EPHEMERAL, MAX_ADDRESSES = 32, 8, 8
 EPHEMERAL = (32768, 65535)
+_NO_ROOM = "endpoints beyond the limits of a recording"
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
+Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Connection(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -32,25 +34,44 @@ class Connection(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
 
     edge: Edge
     version: Literal[4, 6]
-    count: int
+    count: Count
     last: Seconds
     addresses: tuple[str, ...] = ()
     guessed_from: int = 0
 
     def __post_init__(self) -> None:
         Protocol(self.edge.protocol)
-        checks.in_range(self.edge.ports[0], 0, self.edge.ports[1], "port")
+        checks.in_range(self.edge.ports[0], min(1, self.edge.ports[1]), self.edge.ports[1], "port")
         checks.in_range(self.edge.ports[1], 0, EPHEMERAL[1], "port")
-        for each in self.addresses:
-            checks.ip(each)
+        has_outside_end = self.edge.source.is_outside or self.edge.destination.is_outside
+        if {checks.ip(each).version for each in self.addresses} != (
+            {self.version} if has_outside_end else set()
+        ):
+            raise Invalid(f"a connection has IPv{self.version} addresses if, and only if, an end is outside")
 
 
 class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A member in its latest state. `can_close`: its host has reported, and it can join stateful groups."""
+    """A member in its latest state. `can_close`: its host has reported, and it can join stateful groups.
+
+    `is_gone`: it had no port at the end of the recording.
+    """
 
     member: Member
     network: str
     can_close: bool = True
+    is_gone: bool = False
+
+    def __post_init__(self) -> None:
+        node = self.member.node
+        if node.kind not in (Kind.CONTAINER, Kind.PORT):
+            raise Invalid(f"an endpoint is a container or a port, not {node.kind.value!r}")
+        if node.kind is Kind.PORT:
+            checks.name(node.name, "port")
+        else:
+            checks.workload(node.name)
+        checks.name(self.network, "network")
+        for each in filter(None, (node.group, *self.member.groups)):
+            checks.name(each, "group")
 
 
 class Recording(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -66,7 +87,7 @@ class Recording(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     watched_s: Seconds = 0
     lost_s: Seconds = 0
     silent_s: dict[str, Seconds] = {}
-    missed: dict[str, int] = {}
+    missed: dict[str, Count] = {}
     groups: dict[str, tuple[str, ...]] = {}
     endpoints: list[Endpoint] = []
     connections: list[Connection] = []
@@ -94,7 +115,9 @@ def merged(recordings: Iterable[Recording]) -> Recording:
         whole.silent_s |= {host: whole.silent_s.get(host, 0) + each for host, each in part.silent_s.items()}
         whole.groups |= part.groups
         missed.update(part.missed)
-    whole.endpoints = _endpoints(each for part in parts for each in part.endpoints)
+    whole.endpoints = _endpoints(parts)
+    missed[_NO_ROOM] = max(missed[_NO_ROOM], len(whole.endpoints) - MAX_ENDPOINTS)
+    del whole.endpoints[MAX_ENDPOINTS:]
     known, sizes = {each.member.node for each in whole.endpoints}, Counter[Node]()
     for each in _joined(_generalised(_joined(each for part in parts for each in part.connections))):
         inside = [end for end in (each.edge.source, each.edge.destination) if not end.is_outside]
@@ -108,9 +131,17 @@ def merged(recordings: Iterable[Recording]) -> Recording:
     return whole
 
 
-def _endpoints(states: Iterable[Endpoint]) -> list[Endpoint]:
-    found = {each.member.node: each for each in states}
-    return list(found.values())[:MAX_ENDPOINTS]
+def _endpoints(parts: Sequence[Recording]) -> list[Endpoint]:
+    """Return the latest states. A container may return, but a deleted port stays only for its connections."""
+    found = {each.member.node: replace(each, is_gone=True) for part in parts for each in part.endpoints}
+    found |= {each.member.node: each for each in parts[-1].endpoints}
+    edges = (each.edge for part in parts for each in part.connections)
+    used = {end for each in edges for end in (each.source, each.destination)}
+    return [
+        each
+        for node, each in found.items()
+        if not each.is_gone or node.kind is Kind.CONTAINER or node in used
+    ]
 
 
 def _joined(connections: Iterable[Connection]) -> list[Connection]:
@@ -180,5 +211,6 @@ def coverage(recording: Recording) -> Iterator[str]:
     if recording.lost_s:
         yield f"missed: {duration_text(recording.lost_s)} without the store or the server"
     for host, seconds in sorted(recording.silent_s.items()):
-        yield f"missed: host {host} did not report for at least {duration_text(seconds)}"
+        span = f"at least {duration_text(seconds)}" if seconds >= 1 else "a time"
+        yield f"missed: host {host} did not report for {span}"
     yield from (f"not recorded: {what}: {count}" for what, count in sorted(recording.missed.items()))

@@ -43,6 +43,8 @@ class Suggestion:
                 group |= {"containers": list(named)} if (named := recording.groups.get(node.group)) else {}
             elif own.kind is Kind.CONTAINER:
                 group.setdefault("containers", []).append(own.name)
+            elif each.is_gone:
+                self._notes.append(f"port {own.name} was deleted: put its successor into group {node.group}")
             elif each.can_close:
                 port = {"network": each.network, "groups": [node.group]}
                 self.document.setdefault("ports", {})[own.name] = port
@@ -51,7 +53,10 @@ class Suggestion:
             elif node.kind is not Kind.GROUP:
                 group |= {"isolated": True, "ingress": "allow"}
             if not each.can_close:
-                self._notes.append(f"not closed: {own.name} was not observed, or can't have stateful rules")
+                self._notes.append(
+                    f"not closed: group {node.group}, because {own.name} was not observed, or can't have "
+                    "stateful rules"
+                )
 
     def _add_rules(self) -> None:
         edges: defaultdict[Edge, list[Connection]] = defaultdict(list)

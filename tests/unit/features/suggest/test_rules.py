@@ -7,11 +7,13 @@ from plait.features.suggest.edges import Edge, Kind, Member, Node
 from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording, merged
 from plait.features.suggest.replay import replay
 from plait.features.suggest.rules import Suggestion
-from plait.intent import PortSpec
+from plait.intent import Intent, PortSpec
 from plait.manifest.applying import Applier, Unexpected, validate
 from plait.manifest.text.reading import read
+from plait.model.checks import Invalid
 
 WEB, DB, VISITOR = (Node(Kind.CONTAINER, f"shop/{each}") for each in ("web", "db", "visitor"))
+NET, DEVICE = {"networks": {"net": {"subnets": ["10.0.0.0/24"]}}}, "p0000-000000001"
 EXPECT = """
 expect:
   - {from: shop/web, reaches: ["shop/db:5432"], never: ["shop/db:22", "other.example:443"]}
@@ -61,6 +63,54 @@ async def test_a_replay_names_the_connections_that_rules_cut(port: int, cut: lis
     statements = read([("rules.yaml", RULES.replace("port: 5432", f"port: {port}"))], "default")
     plan = await Applier(await project(), statements).plan()
     assert [each["destination"] for each in replay([SHOP], plan.before, plan.after())[0]] == cut
+
+
+async def filtered_container() -> Intent:
+    intent = await project(NET)
+    await intent.ports.create(
+        PortSpec(network="net", name="db", host="h1", device=DEVICE, workload="shop/db")
+    )
+    await apply(intent, {"groups": {"old": {"containers": ["shop/db"]}}})
+    return intent
+
+
+async def test_pruning_keeps_a_containers_group_unless_the_files_name_it_in_another() -> None:
+    intent = await filtered_container()
+    report = await apply(intent, NET, prune=True)
+    assert "old" in [each["name"] for each in report["kept"]]
+    assert list((await intent.groups.members("old")).values()) == ["db"]
+    await apply(intent, NET | {"groups": {"new": {"containers": ["shop/db"]}}}, prune=True)
+    assert [each.name for each in await intent.groups.list()] == ["new"]
+
+
+async def test_pruning_refuses_to_reset_the_containers_of_a_group() -> None:
+    intent = await filtered_container()
+    await apply(intent, NET | {"groups": {"old": {"egress": "deny"}}})
+    with pytest.raises(Invalid, match=r"shop/db.* out of group"):
+        await apply(intent, NET | {"groups": {"old": {"egress": "deny"}}}, prune=True)
+    await apply(intent, NET | {"groups": {"old": {"containers": []}}}, prune=True)
+    assert await intent.groups.members("old") == {}
+
+
+def test_a_deleted_port_is_not_created_again_and_a_stopped_container_is_closed() -> None:
+    used, idle, staying = (Node(Kind.PORT, each) for each in ("used", "idle", "staying"))
+    first, last = recording(seen(used, DB, 5432)), Recording(project="default", began=9, ended=10)
+    first.endpoints += (Endpoint(Member(node=each), "net") for each in (used, idle, staying))
+    last.endpoints = first.endpoints[-1:]
+    document = Suggestion(merged([last, first])).document
+    assert list(document["ports"]) == ["staying"]
+    assert list(document["groups"]) == ["shop-db", "shop-visitor", "shop-web", "staying", "used"]
+
+
+def test_a_container_with_a_label_of_domains_gets_a_closed_group() -> None:
+    labelled = recording()
+    labelled.endpoints = [Endpoint(Member(node=WEB, groups=("plait-domains-12ab",)), "net")]
+    assert Suggestion(labelled).document["groups"]["shop-web"]["ingress"] == "deny"
+
+
+def test_a_name_of_one_label_gets_no_rule_that_apply_would_refuse() -> None:
+    suggestion = Suggestion(recording(seen(WEB, Node(Kind.DOMAIN, "printer"), 631, "203.0.113.1")))
+    assert suggestion.document["groups"]["shop-web"]["rules"] == []
 
 
 def test_a_name_from_the_wire_stays_in_its_comment() -> None:
