@@ -5,6 +5,7 @@ from tests.lab.doctor.conftest import assert_well, doctor, healthy
 from tests.lab.doctor.mistakes import MISTAKES, drop_between_hosts
 from tests.lab.pool.conftest import mixed
 
+from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.net.netlink import has_kernel_datapath
 
@@ -37,6 +38,11 @@ def test_a_mistake_is_found_with_its_remedy(name: str) -> None:
             assert_well(lab)
 
 
+def _reports_a_relay(lab: Lab, host: str) -> bool:
+    health = lab.frontend.run(lambda intent: intent.hosts.get(host)).health
+    return health is not None and any(each.relay and each.answers for each in health.contacts)
+
+
 @pytest.mark.parametrize(
     ("options", "agents"),
     [
@@ -56,6 +62,9 @@ def test_a_mistake_is_found_with_its_remedy(name: str) -> None:
 )
 def test_a_healthy_lab_has_no_finding(options: dict, agents: dict) -> None:
     with healthy(agents, **options) as lab:
+        if options.get("are_nat_ports_random"):
+            # The direct path was silent, and hosts report their contacts only every few seconds.
+            wait_until(lambda: _reports_a_relay(lab, "h2") and _reports_a_relay(lab, "h3"), "relay reported")
         for host in lab.hosts:
             details = {each["check"]: each["detail"] for each in assert_well(lab, host)["checks"]}
             assert details["tunnels"].startswith(f"{len(lab.hosts) - 1} other host")
