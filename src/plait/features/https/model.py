@@ -46,7 +46,8 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         for each in (self.id, self.service, self.project, *self.containers):
             checks.name(each, "id")
-        if host_name(self.name) != self.name:  # So no record has a placeholder or a wildcard for Caddy.
+        # No record may have a placeholder or a wildcard for Caddy. Other projects see the id as the name.
+        if self.name != self.id and host_name(self.name) != self.name:
             raise Invalid(f"host name {self.name!r} has another spelling: write {host_name(self.name)}")
         checks.in_range(self.port, 1, 65535, "port")
 
