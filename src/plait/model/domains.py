@@ -39,7 +39,7 @@ _GLOBAL_V6, _NAT64 = ip_network("2000::/3"), ip_network("64:ff9b::/96")
 def domain(text: str) -> str:
     """Return the canonical form of a domain as a user writes it. Raises Invalid."""
     written = text.strip()
-    canonical = (written.lower() if written.isascii() else _punycode(written)).removesuffix(".")
+    canonical = (written.lower() if written.isascii() else punycode(written)).removesuffix(".")
     if not _is_domain(canonical):
         raise Invalid(f"domain {text[:300]!r} is not a DNS name: {_remedy(canonical)}")
     return canonical
@@ -79,7 +79,7 @@ def _is_like_address(text: str) -> bool:
     return re.fullmatch(r"[0-9.]+(/\d+)?|\[?[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*]?(/\d+)?", text) is not None
 
 
-def _punycode(text: str) -> str:
+def punycode(text: str) -> str:
     """Return an international name as browsers send it (UTS 46); the same text if it is no name.
 
     Python's own codec has IDNA 2003, which turns `faß.de` into `fass.de`, the name of another owner.

@@ -1,11 +1,11 @@
 """HTTP routes, their host names, and the names by which the proxies are known in the store."""
 
 import re
-from contextlib import suppress
 from typing import ClassVar
 
 from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
+from plait.model.domains import punycode
 from plait.model.entities import DEFAULT_PROJECT, ProjectObject
 from plait.model.policy import Protocol
 from plait.model.services import Service
@@ -63,7 +63,7 @@ def host_name(text: str) -> str:
     if name.startswith("*."):
         raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove: list each name")
     if not name.isascii():
-        name = _punycode(name, shown)
+        name = punycode(name)
     if len(name) > MAX_NAME:
         raise Invalid(f"{shown} has {len(name)} characters: {MAX_NAME} is the most")
     if (longest := max(map(len, name.split(".")))) > _MAX_LABEL:
@@ -71,15 +71,6 @@ def host_name(text: str) -> str:
     if not _HOST_NAME.fullmatch(name):
         raise Invalid(f"{shown} can't have a certificate: write a DNS name like shop.example.com")
     return name
-
-
-def _punycode(name: str, shown: str) -> str:
-    """Python has IDNA 2003, which turns some names into others: "straße" into "strasse". Raises Invalid."""
-    with suppress(UnicodeError):
-        encoded = name.encode("idna")
-        if encoded.decode("idna") == name:
-            return encoded.decode()
-    raise Invalid(f"{shown} has no certain ASCII form: write it in Punycode, which begins with xn--")
 
 
 def port_of(service: Service, number: int | None) -> int:

@@ -173,7 +173,7 @@ class ProjectJudge:
     def rulings(self, source: Party, target: Party, packets: Packets, version: int) -> Iterator[Ruling]:
         """Yield a verdict for each part of `packets` that may be treated differently.
 
-        Of several addresses of the two, the pair counts that gets furthest.
+        If the ends have several addresses, the pair that gets furthest counts.
         """
         pairs = list(product(source.of_version(version), target.of_version(version)))
         for packet in self._samples(pairs, packets, version):

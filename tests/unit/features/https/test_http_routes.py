@@ -26,9 +26,13 @@ def test_a_host_name_has_one_spelling(text: str) -> None:
     assert host_name(text) == NAME
 
 
+def test_an_international_name_is_encoded_as_browsers_send_it() -> None:
+    assert host_name("Straße.de") == "xn--strae-oqa.de"
+
+
 @pytest.mark.parametrize(
     "text",
-    ["", "shop", "*.example.com", "192.0.2.1", "a..com", "a_b.com", "{env.X}.com", "straße.de", "a.com.."],
+    ["", "shop", "*.example.com", "192.0.2.1", "a..com", "a_b.com", "{env.X}.com", "☃_.de", "a.com.."],
 )
 def test_other_texts_are_no_host_names(text: str) -> None:
     with pytest.raises(Invalid, match="host name"):

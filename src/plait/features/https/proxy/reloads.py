@@ -2,7 +2,7 @@
 
 A reload cancels the orders for certificates that are under way, and in Caddy 2.6 it closes all WebSockets.
 
-Rule 1: a removed site lingers while its alias leads nowhere, so a container's restart needs no reload.
+Rule 1: a removed site stays while its alias reaches no service, so a container's restart needs no reload.
 Rule 2: a new site waits a moment for the orders that are under way.
 Rule 3: a site that still reaches a service is removed or changed at once.
 """
