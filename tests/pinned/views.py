@@ -10,6 +10,7 @@ from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 
 from plait.apps.taps import DROPS
+from plait.features.devices.model import LINK_PREFIX
 from plait.features.domains.view import DomainAddress
 from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
@@ -71,7 +72,7 @@ def _learned(view: View) -> list[Change]:
     )
     return [
         *(Change(type(each), each.id, each) for each in with_ids),
-        Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE)),
+        Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE, device=f"{LINK_PREFIX}0a")),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
         Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),

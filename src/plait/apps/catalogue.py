@@ -105,6 +105,7 @@ APPS: tuple[App, ...] = (
     App(65, "answers to checks", "backends of port", host_services.checks),
     App(70, "metadata", "station", load("metadata.flows:endpoint"), is_local=True),
     App(77, "forwarded replies", _FORWARD, load("forward.flows:replies")),
+    App(78, "devices", "station", load("devices.flows:endpoint"), is_local=True),
     App(61, "gateway hosts", "router", gateway_hosts.router),
     App(62, "peers", "switch", transport.bfd),
     App(160, "tunnel probes", "switch", transport.probes),

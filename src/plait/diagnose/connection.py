@@ -15,6 +15,7 @@ from itertools import product
 
 import msgspec
 
+from plait import features
 from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, leave, leave_directly
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
@@ -29,6 +30,10 @@ def first_packet(source: str, target: str, protocol: Protocol, number: int) -> A
     """Return the packet that opens a connection; in ICMP that is a ping."""
     icmp_type = ECHO_REQUEST[6 if ":" in target else 4] if protocol is Protocol.ICMP else 0
     return Attempt(source=source, target=target, protocol=protocol, number=number, icmp_type=icmp_type)
+
+
+def _separation(sender: Port, receiver: Port) -> str:
+    return next(filter(None, (each.separation(sender, receiver) for each in features.DIAGNOSIS)), "")
 
 
 class Arrival(msgspec.Struct, frozen=True):
@@ -127,6 +132,8 @@ class ConnectionCheck:
 
         None is an end outside. The ports need not be among those that were read.
         """
+        if sender is not None and receiver is not None and (reason := _separation(sender, receiver)):
+            return reason
         if sender is not None and attempt.domain is not None:
             groups, rules = self._policy(sender)
             if (group := name_refused_by(sender, attempt.domain, groups=groups, rules=rules)) is not None:
@@ -257,7 +264,7 @@ class ConnectionCheck:
 
     def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
         judgement = self._judge(port, inward, attempt, is_answer=inward is Direction.EGRESS)
-        reason = self.denied(judgement)
+        reason = _separation(sender, port) or self.denied(judgement)
         if not reason and port.id == sender.id:
             reason = f"it would come back to its sender {port.name!r}"
         return Arrival(port, judgement, reason)

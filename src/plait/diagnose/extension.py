@@ -52,6 +52,10 @@ class Diagnosis:
         """
         return ""
 
+    def separation(self, sender: "Port", receiver: "Port") -> str:
+        """Return why no packet passes from one port to another, whatever their rules are; "" if one may."""
+        return ""
+
     # -- for a feature that sends packets through further ports
 
     def ports_passed(self, stored: "Stored") -> Iterable[str]:

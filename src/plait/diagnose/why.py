@@ -224,7 +224,8 @@ async def _completed(
 
 async def _refusal(store: Store, answer: WhyVerdict) -> str:
     """Return why a feature keeps one of the ends out of the connection; "" if none does."""
-    is_external = answer.entering is not None or (answer.there is not None and bool(answer.there.leaving))
+    passages = answer.there, *(each.there for each in (answer.served.choices if answer.served else ()))
+    is_external = answer.entering is not None or any(each is not None and each.leaving for each in passages)
     for port in filter(None, (answer.source, answer.target)):
         for feature in features.DIAGNOSIS:
             if reason := await feature.refusal(store, port, is_external=is_external):

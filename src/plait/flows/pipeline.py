@@ -163,6 +163,9 @@ CROWDED_PRIORITY: Final = 63000
 GUARD_PRIORITY: Final = 62000
 """In EXIT_NEW: the priority of flows that drop connections which the host uplink forbids."""
 
+CONFINED_PRIORITY: Final = 61000
+"""In EXIT and L2: the priority of flows that drop a device's packets to the outside and to hosts."""
+
 COUNTED_PRIORITY: Final = 1
 """The priority of flows that drop what a miss would drop, and count it by port."""
 

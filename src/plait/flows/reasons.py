@@ -2,6 +2,7 @@
 
 from plait.flows.flow import Flow
 from plait.flows.pipeline import (
+    CONFINED_PRIORITY,
     COUNTED_PRIORITY,
     CROWDED_PRIORITY,
     DECLARATIONS,
@@ -32,6 +33,7 @@ _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another 
 _OVERDUE = "it is a fragment whose datagram never came together"
 _CROWDED = "the port holds too many connections, and opens no more"
 GUARDED = "endpoints may not reach the hosts' tunnels, their mesh, or the private link of the host uplink"
+CONFINED = "a device reaches no host, and nothing outside of Plait"
 RECIRCULATED = "its path is too long for the switch, which recirculates a packet 6 times at most"
 _WITHHELD = "another machine on the physical network has this address, or is being asked whether it has"
 _NO_IPV6 = "the port has no IPv6 address"
@@ -85,6 +87,8 @@ def of_drop(table: int, flow: Flow | None) -> str:
         return _CROWDED
     if table == Table.EXIT_NEW and flow.priority == GUARD_PRIORITY:
         return GUARDED
+    if table in (Table.EXIT, Table.L2) and flow.priority == CONFINED_PRIORITY:
+        return CONFINED
     if table == Table.PORT_SECURITY and "in_port" in decode_match(flow.match):
         return _NO_IPV6
     if table in REFUSALS:

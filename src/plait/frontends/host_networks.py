@@ -9,6 +9,7 @@ subnets. A network is refused if the host reaches one of its subnets otherwise: 
 
 import asyncio
 import hashlib
+import os
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
@@ -23,6 +24,7 @@ from plait.agent.part import Part
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
 from plait.intent import PortSpec
 from plait.intent.errors import Taken
+from plait.model.addresses import HOST_MACS, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.view.records import Key
 from plait.net import links
@@ -53,9 +55,10 @@ class HostNetworks(Part):
             site.engine.on_dirty(self._view_changed, endpoints=False)
 
     def _view_changed(self, dirty: set[Key]) -> None:
-        """Run again if a port of the host was removed, or if the tunnels' MTU has changed."""
+        """Run again if a port of the host was removed or lost its MAC, or if the tunnels' MTU changed."""
         ours = {key.id for key in dirty if key.kind == "port"} & set(self._ports.values())
-        is_gone = any(self._site.engine.view.get(Port, id) is None for id in ours)
+        ports = (self._site.engine.view.get(Port, id) for id in ours)
+        is_gone = any(each is None or not is_host_mac(each.mac) for each in ports)
         if is_gone or any(key.kind == "room" for key in dirty):
             self._wake.set()
 
@@ -104,7 +107,7 @@ class HostNetworks(Part):
         subnets = await self._site.intent(project).subnets.list(name)
         _refuse_overlaps([each.prefix for each in subnets], interface)
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
-        port = PortSpec(name=port_name, network=name, groups=(GROUP,))
+        port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
         attached = await self._attachments.attach(
             key, AttachmentSpec(port=port, project=project, link=Veth(interface=interface))
         )
@@ -112,6 +115,15 @@ class HostNetworks(Part):
         end = msgspec.structs.replace(attached.config.end, routes=())
         await to_its_end(partial(links.set_up, interface, end))
         return attached
+
+    async def _mac(self, key: str) -> str:
+        """Return a MAC that marks the port as a host's. An existing port gets it, and keeps its uses."""
+        mac, existing = f"{HOST_MACS}:{os.urandom(2).hex(':')}", await self._attachments.get(key)
+        if existing is None:
+            return mac
+        if not is_host_mac((port := existing.port).mac):
+            port = await self._site.intent(port.project).ports.set(port.id, mac=mac)
+        return port.mac
 
 
 def interface_of(network: str) -> str:

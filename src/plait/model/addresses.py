@@ -111,6 +111,18 @@ def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
         )
 
 
+HOST_MACS = "06:68:6f:73"
+"""The first four bytes of the MAC of a host's own port (option host_networks).
+
+Every reach plane announces MACs, so a sender's host knows such a port as soon as it can reach it.
+"""
+
+
+def is_host_mac(mac: str) -> bool:
+    """Whether a MAC is that of a host's own port."""
+    return mac.startswith(HOST_MACS)
+
+
 def mac_of(port: str, attempt: int = 0) -> str:
     """Return a locally administered unicast MAC for a port id; another one for every `attempt`.
 

@@ -23,6 +23,7 @@ from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.addresses import is_host_mac
 from plait.model.host_uplink import GATEWAY
 
 slow = pytest.mark.slow
@@ -111,6 +112,37 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         connects(eve, of_bob)
         assert ask(eve.namespace, of_bob, 5432).client == of_eve
     plait(lab, "device delete eve bob")
+
+
+@slow
+def test_no_rule_and_no_service_opens_a_hosts_own_port_to_a_device(lab, db):
+    h2, own = lab.host("h2"), "host-h2-web"
+
+    def port():
+        return json.loads(plait(lab, f"port show {own} -o json").stdout)
+
+    h2.kill_agent()
+    h2.start_agent(host_networks="web")
+    wait_until(lambda: own in plait(lab, "port list -q").stdout, "the host has joined")
+    plait(lab, "rule add plait-hosts --protocol tcp --port 5432")
+    plait(lab, "service create ssh --network web --port 5432")
+    plait(lab, f"backend add ssh {own}")
+    # As the port of an earlier version, it gets a host's MAC and stays the backend.
+    plait(lab, f"port set {own} --mac 02:00:00:00:00:99")
+    wait_until(lambda: is_host_mac(port()["mac"]), "the port has a host's MAC again")
+    service = json.loads(plait(lab, "service show ssh -o json").stdout)
+    eve = Laptop(lab).up(plait(lab, "device add eve --network web --group admins").stdout)
+    other = lab.endpoint("other", network="web", host="h1")
+    with serving(h2.namespace, "h2", 5432):
+        connects(eve, db.v4)
+        for name, addresses in ((own, port()["addresses"]), ("ssh", service["addresses"])):
+            for address in addresses:
+                connects(other, address)
+                assert is_silent(eve.namespace, address, 5432)
+            assert "a host's own port" in plait(lab, f"why eve {name} --port 5432", status=1).stdout
+            plait(lab, f"why other {name} --port 5432")
+    plait(lab, "device delete eve")
+    plait(lab, "service delete ssh --force")
 
 
 @slow

@@ -5,8 +5,8 @@
 Rule 1: private keys stay where they were made. The store has public keys only, because every member reads it.
 Rule 2: each of a device's hosts accepts its handshake, and the port moves to the host that got the last one.
 So the client chooses the host, and no host has to decide whether another one is lost.
-Rule 3: a device has routes only to Plait's own networks, so it reaches no host, whatever its rules allow.
-Only a host's own port in such a network (option host_networks) is an endpoint like the others.
+Rule 3: a device reaches no host, whatever its rules allow. It has routes only to Plait's own networks, and
+flows.py drops its packets to the hosts' own ports in them (option host_networks).
 
 model.py         the stored types; records.py: their keys; intent.py: their changes
 view.py          a host's devices and their routes; namespace.py: the kernel's side of them

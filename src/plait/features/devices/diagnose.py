@@ -8,6 +8,7 @@ from plait.features import Placed
 from plait.features.devices.model import Device, device_of
 from plait.features.devices.records import DEVICE
 from plait.intent.cluster.silent_hosts import utc_text
+from plait.model.addresses import is_host_mac
 from plait.model.entities import Entity, Port
 from plait.store import keys
 from plait.store.api import Store
@@ -47,6 +48,11 @@ class _Devices(Diagnosis):
         if is_external:
             return f"{port.name!r} is a device, which reaches no host, and nothing outside of Plait"
         return ""
+
+    def separation(self, sender: Port, receiver: Port) -> str:
+        if device_of(sender) is None or not is_host_mac(receiver.mac):
+            return ""
+        return f"{receiver.name!r} is a host's own port, and device {sender.name!r} reaches no host"
 
 
 DIAGNOSIS = _Devices()

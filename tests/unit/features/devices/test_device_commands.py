@@ -12,6 +12,7 @@ from plait.api.access.audit import Edit
 from plait.features.devices.fields import expiry
 from plait.features.devices.model import Device, split_endpoint, with_port
 from plait.features.devices.operations import API, _text
+from plait.model.addresses import HOST_MACS
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.pool import Controller
@@ -151,3 +152,14 @@ def test_a_scanner_reads_the_file_from_the_qr_code(tmp_path):
     image = tmp_path / "code.pgm"
     image.write_bytes(b"P5 %d %d 255\n" % (4 * len(lines[0]), 4 * len(rows)) + b"".join(rows))
     assert subprocess.check_output(["zbarimg", "-q", "--raw", "--nodbus", image], text=True) == config + "\n"
+
+
+@pytest.mark.parametrize(("target", "number"), [("host-h1-web", "22"), ("ssh", "2222")])
+def test_why_and_expectations_keep_a_device_from_a_host_that_has_no_rules(plait, ana, target, number):
+    plait.ok("port", "create", "host-h1-web", "--network", "web", "--mac", f"{HOST_MACS}:00:01")
+    plait.ok("service", "create", "ssh", "--network", "web", "--port", "2222:22")
+    plait.ok("backend", "add", "ssh", "host-h1-web")
+    assert "'host-h1-web' is a host's own port" in plait("why", "ana", target, "--port", number).out
+    ana.write_text(f"expect:\n- {{from: [ana], never: ['{target}:{number}']}}\n")
+    done = plait("diff", "-f", str(ana))
+    assert done.code == 0, done.out + done.err

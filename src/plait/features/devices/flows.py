@@ -1,0 +1,29 @@
+"""The flows that keep a device away from hosts and from the outside, whatever its rules allow.
+
+    EXIT   from a device --> drop
+    L2     from a device, to the MAC of a host's own port --> drop
+
+The namespace's routes can't do this alone: a host's own port is on the device's link, and the switch chooses
+a service's backend later. Both tables follow the load balancer and the routers, and L2 precedes all chains.
+"""
+
+from collections.abc import Iterator
+
+from plait.features.devices.model import device_of
+from plait.flows.address_numbers import mac_number
+from plait.flows.flow import Flow, flow
+from plait.flows.pipeline import CONFINED_PRIORITY, Table
+from plait.model.addresses import HOST_MACS
+from plait.model.view.lens import Lens
+from plait.wire.openflow.oxm import match
+
+_HOSTS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
+
+
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of a device's port that is plugged in here."""
+    port = lens.port(id)
+    if port is None or device_of(port) is None or (ofport := lens.ofport(id)) is None:
+        return
+    yield flow(Table.EXIT, CONFINED_PRIORITY, match(in_port=ofport), b"")
+    yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, eth_dst=_HOSTS), b"")

@@ -1,0 +1,25 @@
+"""The switch drops a device's packets to a host's own port, and those of no other endpoint."""
+
+import pytest
+from msgspec.structs import replace
+from tests.trace.scenes import scene
+from tests.trace.scenes.scene import A, B, R, S
+
+from plait.compile import compile_all
+from plait.features.devices.model import LINK_PREFIX
+from plait.flows import packet as packets
+from plait.flows.address_numbers import mac_number
+from plait.model.addresses import HOST_MACS
+from plait.model.entities import Endpoint, Port
+from plait.model.view.records import Change
+
+
+@pytest.mark.parametrize(("sender", "target", "passes"), [(A, R, False), (A, S, True), (B, R, True)])
+def test_only_packets_from_a_device_to_a_host_are_dropped(sender, target, passes):
+    view = scene.world()
+    device = replace(view.get(Port, A.name), device=f"{LINK_PREFIX}0a")
+    host = replace(view.get(Endpoint, R.name), mac=f"{HOST_MACS}:12:34")
+    view.apply([Change(Port, A.name, device), Change(Endpoint, R.name, host)])
+    macs = map(mac_number, (sender.mac, host.mac if target is R else target.mac))
+    ping = packets.echo_request(*macs, sender.ip, target.ip)
+    assert bool(scene.switch(compile_all(view)).trace(ping, sender.ofport).arrivals) == passes
