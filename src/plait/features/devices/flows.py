@@ -4,7 +4,7 @@
     L2     from a device, to the MAC of a host's own port --> drop
 
 The namespace's routes can't do this alone: a host's own port is on the device's link, and the switch chooses
-a service's backend later. Both tables follow the load balancer and the routers, and L2 precedes all chains.
+a service's backend later. Both tables follow the load balancer and the routers.
 """
 
 from collections.abc import Iterator
