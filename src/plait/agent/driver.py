@@ -46,6 +46,7 @@ from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.policy import GROUPS_CONTAINERS
 from plait.model.routers import ROUTES_MULTICAST
+from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
@@ -56,7 +57,15 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = DISABLES, CONFIRMS, ROUTES_MULTICAST, ANSWERS_PROBES, RETURNS_ECHOES, GROUPS_CONTAINERS
+_ABILITIES = (
+    CHOOSES_BACKENDS,
+    DISABLES,
+    CONFIRMS,
+    ROUTES_MULTICAST,
+    ANSWERS_PROBES,
+    RETURNS_ECHOES,
+    GROUPS_CONTAINERS,
+)
 
 Extension = Callable[["Driver"], Iterable[Part]]
 """Returns further parts for a driver whose own parts exist: those of the machine, features and frontends."""

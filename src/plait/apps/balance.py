@@ -8,13 +8,14 @@ HAIRPIN        the backend is the client itself --> its packet returns to it, fr
 
 The number of slots is fixed and each slot keeps its number. So a backend that is added, removed, dead or
 draining moves no connection of another backend. Only the first packet of a connection is hashed. If no
-backend takes connections, the switch refuses them like a closed port.
+backend takes connections, the switch refuses them like a closed port. A backend that does not serve a port,
+or that is on another host while the service is local, counts there as one that takes no connections.
 
 Only the first fragment of a packet has port numbers. All fragments match the flow of the whole address, and
 the connection tracker reassembles them, so that fragments of a known connection are translated. For a new
 connection, a Linux kernel's tracker delivers one reassembled packet with its port. Open vSwitch's own tracker
 releases the fragments as they were. Their port is still certain if the service has a single UDP port, or if
-every UDP port maps to the same number at the backend. Otherwise the agent finds the port, and sends the
+every backend serves every UDP port at the same number. Otherwise the agent finds the port, and sends the
 fragments in again with their port in LINK. Ports of fragments are not hashed.
 
 The address of a service inside its own network: its MAC, and the path of its packets from there.
@@ -27,11 +28,12 @@ BACKEND has replaced the service's address by a backend's before. NEIGHBOUR drop
 itself.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import cycle
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, TypeVar
 
+from plait.apps import address_backends
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
 from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED
@@ -43,6 +45,7 @@ from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_port, versio
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, NETWORK, ROUTER, SERVICE
+from plait.model.host_uplink import addresses_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.services import Affinity, Backend, Service, ServicePort
@@ -51,6 +54,8 @@ from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, goto, instructions, multipath, nat
 from plait.wire.openflow.oxm import Value, match
+
+T = TypeVar("T")
 
 OF_ITS_FIRST_PORT = 1 << 24
 """In SERVICE: it is not known yet for which of the service's ports it is."""
@@ -82,18 +87,31 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
     if service is None or not any(networks_of_clients(lens, service)):
         return
     backends = lens.backends(id)
-    here = [
-        (backend, endpoint.ofport)
-        for backend in backends
-        if (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None
-    ]
-    taking = taking_of(lens, service, backends)
+    here = [found for each in backends for found in _ofports(lens, service, each)]
+    allowed = [each for each in backends if not service.is_local or _is_here(lens, service, each)]
+    taking = taking_of(lens, service, allowed)
+    is_certain = _is_certain(ports, backends)
     for address in service.ips:
-        by_slot = dealt(backends, taking, address)
-        for numbered in ports:
+        by_port = {each: dealt(backends, taking, address, each.port) for each in ports}
+        for numbered, by_slot in by_port.items():
             yield from _chosen(service, numbered, by_slot, address)
-        yield from _in_fragments(service, ports, by_slot, address)
+        yield from _in_fragments(service, by_port, address, is_certain=is_certain)
         yield from _hairpins(here, ports, address)
+
+
+def _ofports(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
+    """Yield those addresses of a backend that an endpoint of this host receives, with its switch port."""
+    if backend.port is None:
+        for each in backend.ips:
+            yield from ((each, ofport) for ofport in address_backends.ofports_at(lens, service, each))
+    elif (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None:
+        own = (backend.address(version_of(each)) for each in service.ips)
+        yield from ((each, endpoint.ofport) for each in own if each is not None)
+
+
+def _is_here(lens: Lens, service: Service, backend: Backend) -> bool:
+    is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
+    return is_this_host or any(_ofports(lens, service, backend))
 
 
 def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
@@ -115,20 +133,36 @@ def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
             yield network.vni
 
 
-def taking_of(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> list[Backend]:
+def taking_of(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
     """The backends that take new connections."""
     living = [each for each in backends if not each.is_draining and is_living(lens, service, each)]
     return lens.attended(living, lambda each: each.port)
 
 
-def dealt(backends: tuple[Backend, ...], taking: list[Backend], address: str) -> list[str | None]:
-    """By slot the address of the family of `address` that a new connection goes to; None: it takes none.
+class Target(NamedTuple):
+    """A backend (`Backend.key`) with its address and its port behind one address and port of its service."""
+
+    key: str
+    address: str
+    port: int
+
+
+def target_of(backend: Backend, address: str, port: ServicePort) -> Target | None:
+    """Return None if the backend lacks the family of `address`, or does not serve the port."""
+    own, number = backend.address(version_of(address)), backend.target(port)
+    return None if own is None or number is None else Target(backend.key, own, number)
+
+
+def dealt(
+    backends: tuple[Backend, ...], taking: list[Backend], address: str, port: ServicePort
+) -> list[Target | None]:
+    """By slot the target of a new connection to a port, in the family of `address`; None: it takes none.
 
     No slot at all when no backend takes any.
     """
-    links: list[str | None] = [None] * (1 + max((max(each.slots) for each in backends), default=-1))
+    links: list[Target | None] = [None] * (1 + max((max(each.slots) for each in backends), default=-1))
     for backend in taking:
-        target = address_like(backend, address)
+        target = target_of(backend, address, port)
         for slot in backend.slots:
             links[slot] = target
     return links if any(links) else []
@@ -137,19 +171,17 @@ def dealt(backends: tuple[Backend, ...], taking: list[Backend], address: str) ->
 def is_living(lens: Lens, service: Service, backend: Backend) -> bool:
     """Whether packets reach the backend, and its health check has not failed.
 
-    An unknown one counts as living until a packet has asked for the service, so its connections stay.
+    An unknown one counts as living until a packet has asked for the service, so its connections stay. A
+    backend by address always does.
     """
+    if backend.port is None:
+        return True
     endpoint = lens.endpoint(backend.port)
     is_reached = endpoint is not None and (endpoint.host is None or lens.host(endpoint.host) is not None)
     if not is_reached and not lens.has_to_ask(service, backend):
         return False
     health = None if service.health is None else lens.backend_health(service.id, backend.port)
     return health is None or health.is_alive
-
-
-def address_like(backend: Backend, address: str) -> str | None:
-    """Return the backend's address of the same family as `address`."""
-    return next((each for each in backend.ips if (":" in each) == (":" in address)), None)
 
 
 def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]:
@@ -160,7 +192,7 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
         way = apply(SERVICE.set(number), look_up)
         asked = match(**here, **WHOLE, **at_port(port.protocol, "dst", port.number))
         yield flow(Table.SERVICE, 110, asked, way)
-        if port.protocol is Protocol.UDP and not _is_certain(ports):
+        if port.protocol is Protocol.UDP and len(_of_udp(ports)) > 1:
             known = match(**here, **LINK.is_(link_of(PROTO_UDP, port.number)))
             yield flow(Table.SERVICE, 120, known, way)
     # Fragments, errors, pings, what a client answers to itself, and ports that the service does not have.
@@ -169,7 +201,7 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
 
 
 def _chosen(
-    service: Service, numbered: _NumberedPort, by_slot: list[str | None], address: str
+    service: Service, numbered: _NumberedPort, by_slot: list[Target | None], address: str
 ) -> Iterator[Flow]:
     """A new connection's backend."""
     if not by_slot:
@@ -182,7 +214,7 @@ def _chosen(
     for slot, target in enumerate(by_slot):
         if target is not None:
             of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-            yield flow(Table.SLOT, 100, of_slot, _translated(target, port))
+            yield flow(Table.SLOT, 100, of_slot, _translated(target.address, target.port, port.number))
     if None not in by_slot:
         return
     others = second_choice(service, by_slot)
@@ -190,35 +222,39 @@ def _chosen(
     yield flow(Table.SLOT, 50, match(**ip, **SERVICE.is_(number)), again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-        yield flow(Table.OTHER_BACKEND, 100, of_slot, _translated(target, port))
+        yield flow(Table.OTHER_BACKEND, 100, of_slot, _translated(target.address, target.port, port.number))
 
 
-def _is_certain(ports: list[_NumberedPort]) -> bool:
+def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
+    return [each for each in ports if each.port.protocol is Protocol.UDP]
+
+
+def _is_certain(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
     """Whether fragments of UDP are sent to one port, whichever of the service's they are for."""
-    of_udp = [port for port, _ in ports if port.protocol is Protocol.UDP]
-    return len(of_udp) < 2 or all(port.target == port.number for port in of_udp)
+    of_udp = _of_udp(ports)
+    return len(of_udp) < 2 or all(each.target(port) == port.number for port, _ in of_udp for each in backends)
 
 
 def _in_fragments(
-    service: Service, ports: list[_NumberedPort], by_slot: list[str | None], address: str
+    service: Service, by_port: Mapping[_NumberedPort, list[Target | None]], address: str, *, is_certain: bool
 ) -> Iterator[Flow]:
     """The backend of a new connection that begins with fragments."""
-    of_udp = [each for each in ports if each.port.protocol is Protocol.UDP]
-    if not by_slot or not of_udp:
+    served = [each for each in _of_udp(by_port) if by_port[each]]
+    if not served:
         return
 
-    def known(number: int) -> bytes:
-        choose = hashed(service, len(by_slot), basis=0)
-        return instructions(apply(SERVICE.set(number), choose), goto(Table.SLOT))
+    def known(numbered: _NumberedPort) -> bytes:
+        choose = hashed(service, len(by_port[numbered]), basis=0)
+        return instructions(apply(SERVICE.set(numbered.number), choose), goto(Table.SLOT))
 
-    eth_type = ETH_TYPES[version_of(address)]
-    new = {"eth_type": eth_type, **NEW, **SERVICE.is_(ports[0].number | OF_ITS_FIRST_PORT)}
-    for port, number in of_udp:
-        put_together = match(**new, **WHOLE, **at_port(port.protocol, "dst", port.number))
-        yield flow(Table.BACKEND, NEW_PRIORITY, put_together, known(number))
+    eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
+    new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
+    for each in served:
+        put_together = match(**new, **WHOLE, **at_port(Protocol.UDP, "dst", each.port.number))
+        yield flow(Table.BACKEND, NEW_PRIORITY, put_together, known(each))
     fragment = {**new, **FRAGMENT, "ct_nw_proto": PROTO_UDP}
-    if _is_certain(ports):
-        yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment), known(of_udp[0].number))
+    if is_certain:
+        yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment), known(served[0]))
     else:
         asked = to_agent(Punt.FRAGMENT)
         yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment, **LINK.is_(0)), asked)
@@ -233,7 +269,7 @@ def hashed(
     return multipath(links, LINK.field, LINK.offset, LINK.bits, of=of, basis=basis)
 
 
-def second_choice(service: Service, by_slot: list[str | None]) -> list[str]:
+def second_choice(service: Service, by_slot: list[T | None]) -> list[T]:
     """Return the backend of each slot of the second hash. It is for new connections without one by the first.
 
     Without affinity, there are only the slots of backends that take connections. A client with affinity keeps
@@ -248,27 +284,21 @@ def second_choice(service: Service, by_slot: list[str | None]) -> list[str]:
 
 
 @lru_cache(maxsize=4096)
-def _translated(target: str, port: ServicePort) -> bytes:
-    """Remember the connection as one to `target`."""
-    # Open vSwitch's own datapath translates addresses of SCTP, never ports.
-    is_kept = port.protocol is Protocol.SCTP or port.target == port.number
-    number = None if is_kept else port.target
-    towards = nat("dst", first=packed(target), first_port=number)
+def _translated(address: str, port: int, asked: int) -> bytes:
+    """Remember the connection to port `asked` as one to this address and port."""
+    towards = nat("dst", first=packed(address), first_port=None if port == asked else port)
     return apply(ct(towards, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
 
 
-def _hairpins(here: list[tuple[Backend, int]], ports: list[_NumberedPort], address: str) -> Iterator[Flow]:
-    """Backends of this host (with their port of the switch) that ask their own service: it asks them."""
+def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: str) -> Iterator[Flow]:
+    """Backends of this host (address, port of the switch) that ask their own service: it asks them."""
     if not here:
         return
     seems = nat("src", first=packed(address))
     turned = apply(*TURNED, ct(seems, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     numbers = [*(number for _, number in ports), ports[0].number | OF_ITS_FIRST_PORT]
-    for backend, ofport in here:
-        own = address_like(backend, address)
-        if own is None:
-            continue
-        for number in numbers:
+    for own, ofport in here:
+        for number in numbers if version_of(own) == version_of(address) else ():
             itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(own, "dst"))
             yield flow(Table.HAIRPIN, KNOWN_PRIORITY, itself, turned)
 
@@ -299,17 +329,19 @@ def service_address(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _ways(lens: Lens, service: Service) -> dict[str, Router]:
-    """Prefixes of other networks that have backends -> the first of this one's routers that reaches them."""
+    """Prefixes elsewhere that have backends -> the first of this network's routers that reaches them."""
     routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
     ways: dict[str, Router] = {}
     # Without routers its backends do not matter, and their changes change nothing.
-    elsewhere = {each.network for each in lens.backends(service.id)} - {service.network} if routers else set()
-    if not elsewhere:
-        return ways
-    for id in routers:
+    backends = lens.backends(service.id) if routers else ()
+    elsewhere = {each.network for each in backends} - {service.network, None}
+    for id in routers if elsewhere else ():
         router = lens.router(id)
         for route in lens.routes(id) if router is not None else ():
             ends = {hop.interface.network for hop in route.hops if hop.address is None}
             if router is not None and ends & elsewhere:
                 ways.setdefault(route.prefix, router)
+    for address in (address for each in backends if each.port is None for address in each.ips):
+        if (router := address_backends.router_for(lens, service, address)) is not None:
+            ways[f"{address}/{span(address).bits}"] = router
     return ways

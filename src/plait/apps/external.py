@@ -26,7 +26,8 @@ from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, OVERSIZE, TO_OURS, UNJUDGED
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
-from plait.model.host_uplink import GATEWAY_MAC, is_host_uplink, tunnel_ports
+from plait.model.host_uplink import GATEWAY_MAC, is_closed, is_host_uplink, tunnel_ports
+from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_GRE, PROTO_UDP
@@ -167,6 +168,14 @@ def host_uplink(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.UPLINK, 200, match(**of_network), to_host)
     for forbidden in _forbidden(lens, id):
         yield flow(Table.EXIT_NEW, GUARD_PRIORITY, match(**of_network, **NEW, **forbidden), b"")
+
+
+def is_guarded(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
+    """Whether the guards forbid a connection, for flows that open it without passing EXIT_NEW."""
+    if not is_host_uplink(external):
+        return False
+    here = lens.here()
+    return is_closed(() if here is None else (here,), protocol, address, port)
 
 
 def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:

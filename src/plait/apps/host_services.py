@@ -134,7 +134,7 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         (backend, service, network)
         for backend in lens.backends_at(id)
         if (service := lens.service(backend.service)) is not None and service.health is not None
-        if (network := lens.network(backend.network)) is not None
+        if (network := lens.network(endpoint.network)) is not None
     ]
     if not behind or not services.ofport:
         return

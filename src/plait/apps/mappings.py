@@ -141,8 +141,12 @@ def _published_service(lens: Lens, of: Publication, service: str, name: str) -> 
         came_in = FlushConnections(zone, protocol=protocol, original=asked)
         yield Mapping(f"{name} to service {service}", (came_in,))
     for backend in lens.backends(service):
-        if (ofport := lens.ofport(backend.port)) is not None:
-            at, own = nat_zone(ofport), (OneWay(src=address) for address in backend.ips)
+        if backend.port is None:
+            at = lens.shared_zone(f"translated/{of.network}")
+        else:
+            at = None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
+        if at is not None:
+            own = (OneWay(src=address) for address in backend.ips)
             led = (FlushConnections(at, protocol=protocol, original=asked, reply=each) for each in own)
             yield Mapping(f"{name} to backend {backend.id}", tuple(led))
 
@@ -210,12 +214,13 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
     service = lens.service(id)
     if service is None:
         return frozenset()
-    ports = [port for port in service.ports if port.protocol is Protocol.UDP]
+    has_udp = any(port.protocol is Protocol.UDP for port in service.ports)
     return frozenset(
         each
-        for backend in (lens.backends(id) if ports else ())
+        for backend in (lens.backends(id) if has_udp else ())
         if is_living(lens, service, backend) == living
-        for port in ports
+        for port in backend.served(service)
+        if port.protocol is Protocol.UDP
         for each in _to(service, port, backend)
     )
 

@@ -20,8 +20,16 @@ A service's published port: where packets come in a backend is chosen, as for a 
     ENTER_OTHER_SLOT   in place of one that takes none
     EXIT, EXIT_NEW     what the backend answers --> the same zone, so that it sees the connection live
 
-This zone is not that of packets that leave with this host's address. A client that leaves with it and asks a
-published service has the same addresses and ports in both directions, and one zone could not separate them.
+A backend by address has no host that could send its answers back, so this host translates both ends:
+
+    ENTER_SLOT         to the backend, in a zone for all of them; from this host's SNAT address --> LEAVE
+    ENTER_BACKEND      its answer, by the SNAT connection --> from the published port --> LEAVE
+
+So it gets connections only if routers send its address to the same external network.
+
+The zone of published services is not that of packets that leave with this host's address. A client that
+leaves with it and asks a published service has the same addresses and ports in both directions, and one zone
+could not separate them.
 
 Between hosts the source MAC identifies the service's port and the backend.
 
@@ -33,9 +41,10 @@ from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from typing import NamedTuple
 
-from plait.apps import nat_exceptions
-from plait.apps.balance import address_like, dealt, hashed, is_living, second_choice, taking_of
-from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL
+from plait.apps import address_backends, nat_exceptions
+from plait.apps.balance import Target, dealt, hashed, is_living, second_choice, taking_of, target_of
+from plait.apps.egress import outside
+from plait.apps.external import ANSWERED_MAC, CAME_BACK_IN, CAME_BY_TUNNEL, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivered, going_into, inside
 from plait.apps.nat_exceptions import link_of
@@ -46,20 +55,22 @@ from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
 from plait.flows.pipeline import Table
-from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, SERVICE
+from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER, SERVICE
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.services import Backend, Service
+from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, move, nat, set_field
+from plait.wire.openflow.actions import apply, clone, ct, dec_ttl, goto, instructions, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
 _MARK_BYTES = 5
 _CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
 """The lower half of the mark is a slot of the connection's backend."""
+_TO_ADDRESS = 1 << 19
+"""In the mark of a connection with this host's SNAT address: it leads from a published port to a backend."""
 
 
 def publication(lens: Lens, id: str) -> Iterator[Flow]:
@@ -167,27 +178,62 @@ def _admitted(
         yield flow(Table.ENTER_FIT, 200, match(**NETWORK.is_(network.vni), **to_host, **to_port), way)
 
 
+class _AddressReceiver(NamedTuple):
+    """A backend by address behind a published port; `actions` translate a packet and send it to LEAVE."""
+
+    actions: bytes
+
+    def path(self, lens: Lens, commit: bytes = b"") -> bytes:
+        """As `_Receiver.path`."""
+        return apply(commit, self.actions)
+
+
 class _PublishedService(NamedTuple):
-    """`number` is that of the service's port on this host, `target` the backends' port."""
+    """`number` is that of the service's `port` on this host."""
 
     publication: Publication
     service: Service
     external: Network
     number: int
-    target: int
+    port: ServicePort
 
-    def receivers(self, lens: Lens, address: str) -> Iterator[tuple[Backend, str, _Receiver | None]]:
-        """Yield each backend with its address of the family of `address`, and its endpoint if known."""
-        of = self.publication
+    def targets(self, lens: Lens, address: str) -> Iterator[tuple[Backend, Target]]:
+        """Yield each backend that serves the port in the family of `address`."""
         for backend in lens.backends(self.service.id):
-            if (own := address_like(backend, address)) is not None:
-                mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{backend.port}")
-                endpoint = lens.endpoint(backend.port)
-                yield (
-                    backend,
-                    own,
-                    None if endpoint is None else _Receiver(self.external, endpoint, own, self.target, mark),
-                )
+            if (target := target_of(backend, address, self.port)) is not None:
+                yield backend, target
+
+    def at_endpoint(self, lens: Lens, port: str, target: Target) -> _Receiver | None:
+        """Return a backend with a port, if its endpoint is known."""
+        of, endpoint = self.publication, lens.endpoint(port)
+        mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{port}")
+        return (
+            None
+            if endpoint is None
+            else _Receiver(self.external, endpoint, target.address, target.port, mark)
+        )
+
+    def at_address(self, lens: Lens, target: Target) -> _AddressReceiver | None:
+        """Return a backend by address, if this host may send to it."""
+        external, here = self.external, outside(lens, self.external.id)
+        source = None if here is None else here.exit.address(version_of(target.address))
+        router = address_backends.leaves_by(lens, self.service, target.address, external)
+        zone, exit_zone = (lens.shared_zone(f"{each}/{external.id}") for each in ("translated", "exit"))
+        if source is None or router is None or zone is None or exit_zone is None:
+            return None
+        if is_guarded(lens, external, self.port.protocol, target.address, target.port):
+            return None
+        first_port, last_port = lens.snat_ports(external.id)
+        as_host = nat("src", first=packed(source), first_port=first_port, last_port=last_port)
+        return _AddressReceiver(
+            dec_ttl()
+            + NETWORK.set(external.vni)
+            + ROUTER.set(router.vni)
+            # A switch sends no packet back out of its in_port.
+            + set_field("in_port", CAME_BACK_IN)
+            + ct(nat("dst", first=packed(target.address), first_port=target.port), commit=True, zone=zone)
+            + ct(set_field("ct_mark", _TO_ADDRESS), as_host, commit=True, zone=exit_zone, table=Table.LEAVE)
+        )
 
 
 def published_service(lens: Lens, id: str) -> Iterator[Flow]:
@@ -203,10 +249,11 @@ def published_service(lens: Lens, id: str) -> Iterator[Flow]:
     number = None if port is None else lens.service_number(service.id, port.protocol, port.number)
     if port is None or number is None:
         return
-    published = _PublishedService(publication, service, external, number, port.target)
+    published = _PublishedService(publication, service, external, number, port)
     for version, address in {version_of(each): each for each in service.ips}.items():
         yield from _at_this_host(lens, published, version)
-        for _, _, receiver in published.receivers(lens, address):
+        for backend, target in published.targets(lens, address):
+            receiver = None if backend.port is None else published.at_endpoint(lens, backend.port, target)
             yield from receiver.from_other_hosts(lens, publication.protocol) if receiver else ()
 
 
@@ -235,11 +282,25 @@ def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Ite
         yield flow(Table.EXIT, priority, match(**from_tunnel, **back), looked_up)
         yield flow(Table.EXIT_NEW, priority, match(**of_external, **ANSWERING, **back), looked_up)
     yield from _chosen(lens, published, backends, front.address, zone)
+    if any(each.port is None for each in backends):
+        yield from _answers_of_addresses(lens, external, version, zone)
+
+
+def _answers_of_addresses(lens: Lens, external: Network, version: int, zone: int) -> Iterator[Flow]:
+    """Send the answers of backends by address back out; the same for all published ports of a network."""
+    translated = lens.shared_zone(f"translated/{external.id}")
+    if translated is None:
+        return
+    marked = {**NETWORK.is_(external.vni), "eth_type": ETH_TYPES[version], "ct_mark": _TO_ADDRESS}
+    back = set_field("in_port", CAME_BACK_IN) + ct(nat(), zone=translated)
+    yield flow(Table.ENTER_BACKEND, 110, match(**marked), apply(back, ct(zone=zone, table=Table.LEAVE)))
+    accepted = ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE)
+    yield flow(Table.ENTER_BACKEND, 111, match(**marked, **SYN_ACK), apply(back, accepted))
 
 
 def _narrowest(lens: Lens, backends: tuple[Backend, ...]) -> Network | None:
     """Return the backends' network with the smallest MTU."""
-    networks = [lens.network(id) for id in sorted({each.network for each in backends})]
+    networks = [lens.network(id) for id in sorted({each.network for each in backends if each.network})]
     known = [each for each in networks if each is not None]
     return min(known, key=lambda each: (lens.mtu_bytes(each) or 1 << 16, each.vni), default=None)
 
@@ -251,15 +312,24 @@ def _chosen(
     of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
     yield flow(Table.ENTER_BACKEND, 300, match(**of_port, **_CHOSEN), by_mark)
-    by_slot = dealt(backends, taking_of(lens, published.service, backends), address)
+    receivers = [
+        (
+            each,
+            to,
+            published.at_endpoint(lens, each.port, to) if each.port else published.at_address(lens, to),
+        )
+        for each, to in published.targets(lens, address)
+    ]
+    reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
+    by_slot = dealt(backends, taking_of(lens, published.service, reached), address, published.port)
     if not by_slot:
         yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
     else:
         for priority, which, choice in _choices(published.service, len(by_slot), basis=0):
             by_hash = instructions(apply(choice), goto(Table.ENTER_SLOT))
             yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
-    ways: dict[str, bytes | None] = {}
-    for backend, target, receiver in published.receivers(lens, address):
+    ways: dict[Target, bytes | None] = {}
+    for backend, target, receiver in receivers:
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
         remembered = set_field("ct_mark", BALANCED | backend.slots[0], BALANCED | 0xFFFF)
         ways[target] = receiver.path(lens, ct(remembered, commit=True, zone=zone)) if receiver else None

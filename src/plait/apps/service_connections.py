@@ -34,14 +34,14 @@ from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ANSWERING, FRAGMENT, ICMP_ERRORS, IP_TYPES, NEW, at_port, in_state
+from plait.flows.matches import ANSWERING, FRAGMENT, ICMP_ERRORS, IP_TYPES, NEW, at_port, in_state, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import OUT_PORT
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
-from plait.wire.openflow.actions import apply, ct, ct_clear, goto, load, move, nat, set_field
+from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, load, move, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
 KNOWN_PRIORITY = 200
@@ -68,7 +68,8 @@ TURNED: tuple[bytes, ...] = (
 )
 """Back to the port that it came in by; one more look at the tracker follows."""
 
-RESTORED = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+_RESTORE = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER)
+RESTORED = apply(_RESTORE)
 BALANCED = 1 << 16
 """In the mark of a connection to a published service: it has a backend."""
 _ACCEPTED = 1 << 18
@@ -96,21 +97,35 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of one endpoint, whichever services it is a backend of."""
+    """All of one endpoint, or of one backend by address, whichever services it is a backend of."""
     ports_of: dict[str, set[tuple[Protocol, int]]] = {}
-    for backend in lens.backends_at(id):
+    backends = lens.backends_at(id)
+    for backend in backends:
         service = lens.service(backend.service)
         if service is None:
             continue
         versions = {":" in address for address in service.ips}
+        served = {(each.protocol, each.target) for each in backend.served(service)}
         for address in (each for each in backend.ips if (":" in each) in versions):
-            ports_of.setdefault(address, set()).update((each.protocol, each.target) for each in service.ports)
+            ports_of.setdefault(address, set()).update(served)
+    # See `address_backends.py`. These flows are above those of another tenant's endpoint with the address.
+    is_address = any(each.port is None for each in backends)
+    above, forget = (1, ct_clear()) if is_address else (0, b"")
+    restored = apply(forget, _RESTORE)
+    handshake = instructions(apply(forget) if forget else b"", goto(Table.HANDSHAKE))
     for address, ports in ports_of.items():
         source = prefix_match(address, "src")
         for protocol, target in ports:
-            onward = goto(Table.HANDSHAKE) if protocol is Protocol.TCP else RESTORED
-            yield flow(Table.RESTORE, 100, match(**source, **at_port(protocol, "src", target)), onward)
-        yield flow(Table.RESTORE, 110, match(**source, **FRAGMENT), RESTORED)
+            answer = match(**source, **at_port(protocol, "src", target))
+            yield flow(
+                Table.RESTORE, 100 + above, answer, handshake if protocol is Protocol.TCP else restored
+            )
+        yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
+        if is_address:
+            onward = instructions(apply(forget), goto(Table.EGRESS))
+            yield flow(Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), onward)
+            for error in ICMP_ERRORS[version_of(address)]:
+                yield flow(Table.RESTORE, 100 + above, match(**error), restored)
 
 
 def refusals(lens: Lens, id: str) -> Iterator[Flow]:

@@ -21,9 +21,9 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
 from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router
-from plait.model.topology import Topology
+from plait.model.topology import Route, Topology, span
 from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
-from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, way
+from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, router_to, way
 
 
 def first_packet(source: str, target: str, protocol: Protocol, number: int) -> Attempt:
@@ -155,6 +155,34 @@ class ConnectionCheck:
         ways = [way(self._topology, self._stored.networks, sender, each, target) for each in gateways]
         nowhere = PacketPath(reason=f"no router has a route to {target}")
         return next((each for each in ways if each.hops), next(iter(ways), nowhere))
+
+    def to_address(self, sender: Port, hop: FirstHop, target: str) -> PacketPath:
+        """As `onward`, for a backend by address."""
+        stored, gateway = self._stored, hop.gateway
+        if gateway is None and (routers := self.routers_towards(sender.network, target)) is not None:
+            if (router := router_to(target, routers, self.routes)) is None:
+                return PacketPath(reason=f"no router has a route to {target}")
+            gateway = next(
+                each for each in self._topology.interfaces_on(sender.network) if each.router == router.id
+            )
+        subnets = stored.subnets.values()
+        return way(self._topology, stored.networks, sender, gateway, target, stored.learned, subnets=subnets)
+
+    def routers_towards(self, network: str, target: str) -> list[Router] | None:
+        """Return the routers on a network for an address's IP version; None if the address is on-link."""
+        wanted = span(target)
+        if any(
+            each.network == network and span(each.prefix).covers(wanted)
+            for each in self._stored.subnets.values()
+        ):
+            return None
+        ids = {
+            each.router for each in self._topology.interfaces_on(network) if each.version == wanted.version
+        }
+        return [self._topology.routers[id] for id in sorted(ids & self._topology.routers.keys())]
+
+    def routes(self, router: str) -> tuple[Route, ...]:
+        return self._topology.routes(router)
 
     def joined(self, network: str) -> frozenset[str]:
         """The network itself, and those that its packets reach by routers."""

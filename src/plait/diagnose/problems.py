@@ -34,6 +34,7 @@ from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
+from plait.store.relations import ports_of_backends
 
 PUBLISHED = "published"
 """The kind of the problems of published ports."""
@@ -164,22 +165,47 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
         failing.setdefault(health.service, {})[health.port] = health
     living = {each.host.name: each.live for each in hosts if each.live is not None and each.alive}
     # Only the ports of dead backends are read: their names and reasons are shown.
-    wanted = {
-        keys.port(each.network, each.port)
+    wanted = ports_of_backends(
+        each
         for service, own in backends.items()
         for each in own
-        if each.port not in ports.up
-        or ports.hosts[each.port] not in living
-        or each.port in failing.get(service, ())
-    }
-    dead = {port.id: port for port in readable(Port, await read_all(store, list(wanted)))}
+        if each.key not in ports.up
+        or ports.hosts[each.key] not in living
+        or each.key in failing.get(service, ())
+    )
+    dead = {port.id: port for port in readable(Port, await read_all(store, set(wanted)))}
     statuses = await read_statuses(store, dead.values())
     unready = {id: not_ready(port, living, statuses.get(id)) for id, port in dead.items()}
-    states = (
+    states = [
         state_of(service, backends.get(service.id, ()), failing.get(service.id, {}), dead, unready)
         for service in readable(Service, by_part["info"])
-    )
-    return [problem for state in states if (problem := _of_service(state))]
+    ]
+    problems = [problem for state in states if (problem := _of_service(state))]
+    by_address = [state for state in states if any(each.backend.port is None for each in state.backends)]
+    return problems + (await _unreached(store, by_address) if by_address else [])
+
+
+async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Problem]:
+    """Return a problem for each of these services that has a backend by address without a route."""
+    # They are large, and few calls of `plait status` need them.
+    from plait.diagnose.service import ServiceCheck
+    from plait.intent.lookup.reading import ViewReader
+    from plait.intent.lookup.uses import uses_of
+
+    reading, problems = ViewReader(store), []
+    await reading.hosts()
+    await reading.around(state.service for state in states)
+    check = ServiceCheck(reading.stored, {})
+    for service, backends in ((each.service, each.backends) for each in states):
+        published = (await uses_of(store, service.id)).publications
+        own = (each.backend for each in backends if each.backend.port is None and each.is_chosen)
+        if text := next((text for each in own for text in check.unreached(service, each, published)), ""):
+            problems.append(
+                Problem(
+                    kind="service", name=service.name, project=service.project, text=text, is_warning=True
+                )
+            )
+    return problems
 
 
 def _of_service(state: ServiceState) -> Problem | None:

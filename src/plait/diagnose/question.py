@@ -24,6 +24,7 @@ from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
+from plait.store.relations import ports_of_backends
 from plait.store.view_loader import SnatAddressesSource, flow_sources
 
 E = TypeVar("E", bound=Entity)
@@ -127,11 +128,12 @@ class QuestionRecords:
 
     async def service(self, service: str) -> None:
         """A service, its backends, and whatever concerns these."""
-        if await self.reading.service(service) is None:
+        if (found := await self.reading.service(service)) is None:
             return
         backends = [each for each in self.stored.backends if each.service == service]
-        records = [keys.port(each.network, each.port) for each in backends]
-        await self.at(await self.read(Port, records))
+        await self.at(await self.read(Port, ports_of_backends(backends)))
+        if any(each.port is None for each in backends):
+            await self.reading.around([found])
 
     async def outside(self) -> None:
         """The addresses outside that the hosts of the ports have that are asked about, and gateway hosts."""

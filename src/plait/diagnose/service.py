@@ -4,20 +4,23 @@ The sender's host replaces the service's address and port by a backend's before 
 ends judge the connection to the backend.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import product
 
 import msgspec
 
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage
-from plait.diagnose.to_outside import no_way_back
+from plait.diagnose.to_outside import guard, no_way_back
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.services.service_state import BackendState, ServiceState, state_of
 from plait.model.entities import Network, Port
+from plait.model.external import Publication
+from plait.model.host_uplink import addresses_of, is_host_uplink, version_of
 from plait.model.policy import Protocol
-from plait.model.services import Service, ServicePort
+from plait.model.services import Backend, Service, ServicePort
 from plait.model.verdict import Attempt
-from plait.model.view.packet_path import FirstHop
+from plait.model.view.packet_path import FirstHop, is_outward, router_to
 
 
 class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,6 +28,7 @@ class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
     `arrival` for a sender outside.
 
     `reason`: why it does not get there, or its answer not back. `is_sender`: it is the sender itself.
+    `excluded`: why it gets none of these connections, although it is alive and not draining.
     """
 
     state: BackendState
@@ -33,6 +37,7 @@ class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
     back: Passage | None = None
     arrival: Arrival | None = None
     is_sender: bool = False
+    excluded: str = ""
     reason: str = ""
 
 
@@ -68,11 +73,43 @@ class ServiceCheck:
         reason = self._unready.get(sender.id) or hop.reason
         if reason or attempt.protocol is Protocol.ICMP:
             return Served(state=state, reason=reason)
-        return _led(state, attempt, lambda each, onward: self._from(sender, hop, each, onward))
+        return _led(state, attempt, lambda each, onward: self._from(sender, hop, service, each, onward))
 
     def from_outside(self, service: Service, network: Network, attempt: Attempt) -> Served:
         """As `from_inside`, for a client on an external network; the attempt is to the service's port."""
-        return _led(self._state(service), attempt, lambda each, onward: self._arrive(network, each, onward))
+        return _led(
+            self._state(service), attempt, lambda each, onward: self._arrive(network, service, each, onward)
+        )
+
+    def unreached(
+        self, service: Service, backend: Backend, published: Sequence[Publication]
+    ) -> Iterator[str]:
+        """Yield why a backend by address misses connections from its service's network or from outside."""
+        for address in filter(None, (backend.address(version_of(each)) for each in service.ips)):
+            routers = self._check.routers_towards(service.network, address)
+            if routers is not None and router_to(address, routers, self._check.routes) is None:
+                network = self._stored.name_of("network", service.network)
+                yield f"no router of network {network!r} has a route to {address}: add a route or a gateway"
+            for each, port in product(published, backend.served(service)):
+                external = self._stored.networks.get(each.network)
+                if external is None or (each.protocol, each.target_port) != (port.protocol, port.number):
+                    continue
+                if reason := self._unpublished(external, service, address, port.protocol, port.target):
+                    yield f"published port {each.number}/{each.protocol} skips {address}, which {reason}"
+
+    def _unpublished(
+        self, external: Network, service: Service, address: str, protocol: Protocol, port: int
+    ) -> str:
+        """Return why a published port of `external` can't reach a backend by address; "" if it can."""
+        subnets = self._stored.subnets.values()
+        if not any(
+            is_outward(each, self._check.routes(each.id), subnets, address)
+            for each in self._check.routers_towards(service.network, address) or ()
+            if each.gateway is not None and each.gateway.network == external.id
+        ):
+            return f"is not routed to network {external.name!r}: make its port the backend"
+        is_guarded = is_host_uplink(external) and guard(self._stored, address, protocol, port)
+        return f"is closed at port {port}/{protocol} by the guards of the host uplink" if is_guarded else ""
 
     def _state(self, service: Service) -> ServiceState:
         stored = self._stored
@@ -80,21 +117,48 @@ class ServiceCheck:
         healths = {each.port: each for each in stored.healths if each.service == service.id}
         return state_of(service, backends, healths, stored.ports, self._unready)
 
-    def _from(self, sender: Port, hop: FirstHop, state: BackendState, onward: Attempt) -> BackendChoice:
+    def _from(
+        self, sender: Port, hop: FirstHop, service: Service, state: BackendState, onward: Attempt
+    ) -> BackendChoice:
         """Judge a connection to one backend: the rules at both ends, the path, and the answer."""
-        if state.backend.port == sender.id:
+        network = state.backend.network
+        if network is None:
+            way = self._check.to_address(sender, hop, onward.target)
+            ports = self._check.holders(way.hops) if len(way.hops) == 1 else []
+        else:
+            way = self._check.onward(sender, hop, network, onward.target)
+            ports = [] if state.port is None else [state.port]
+        if service.is_local and not self._is_on(sender.host, state.backend, ports):
+            return BackendChoice(
+                state=state, excluded="is not on the sender's host, and the service is local"
+            )
+        if any(each.id == sender.id for each in ports):
             return BackendChoice(state=state, attempt=onward, is_sender=True)
-        way = self._check.onward(sender, hop, state.backend.network, onward.target)
         there = self._check.request(sender, onward, places=(hop, way))
-        reached = [each.port for each in there.arrivals if each.port.id == state.backend.port]
-        reason = there.why_not or ("" if reached else f"{onward.target} is routed to another port")
+        reached = [
+            each.port
+            for each in there.arrivals
+            if each.port.id == state.backend.port or (network is None and onward.target in each.port.ips)
+        ]
+        reason = there.why_not
+        if not reason and not reached and network is not None:
+            reason = f"{onward.target} is routed to another port"
         back = self._check.answer(reached[0], onward) if reached and not reason else None
         if back is not None and not back.passes:
             reason = f"its answer does not come back: {back.why_not}"
         return BackendChoice(state=state, attempt=onward, there=there, back=back, reason=reason)
 
-    def _arrive(self, network: Network, state: BackendState, onward: Attempt) -> BackendChoice:
-        assert state.port is not None
+    def _is_on(self, host: str | None, backend: Backend, ports: list[Port]) -> bool:
+        """Whether a backend, whose packets go to `ports`, is on a host, or is that host itself."""
+        own = addresses_of(self._stored.hosts.get(host or "")) if backend.port is None else set()
+        return any(each.host == host for each in ports) or not own.isdisjoint(backend.ips)
+
+    def _arrive(
+        self, network: Network, service: Service, state: BackendState, onward: Attempt
+    ) -> BackendChoice:
+        if state.port is None:
+            reason = self._unpublished(network, service, onward.target, onward.protocol, onward.number)
+            return BackendChoice(state=state, attempt=None if reason else onward, excluded=reason)
         arrival = self._check.arrive(state.port, onward)
         reason = no_way_back(self._stored, network, state.port, onward.target) or arrival.reason
         reason = reason or self._check.misrouted(state.port, onward, network)
@@ -120,11 +184,13 @@ def _led(
         return Served(state=state, reason=f"service {service.name!r} has no port {asked}: it has {has}")
     choices: list[BackendChoice] = []
     for each in state.backends:
-        target = each.address(attempt.family)
-        if not each.is_chosen or each.port is None or target is None:
+        target, number = each.backend.address(attempt.family), each.backend.target(port)
+        if not each.is_chosen or target is None or (each.port is None and each.backend.port is not None):
             choices.append(BackendChoice(state=each))
-            continue
-        choices.append(check(each, msgspec.structs.replace(attempt, target=target, number=port.target)))
+        elif number is None:
+            choices.append(BackendChoice(state=each, excluded=f"does not serve port {port.number}"))
+        else:
+            choices.append(check(each, msgspec.structs.replace(attempt, target=target, number=number)))
     return Served(state=state, port=port, choices=tuple(choices), reason=_reason(service, choices, attempt))
 
 
@@ -133,7 +199,7 @@ def _reason(service: Service, choices: list[BackendChoice], attempt: Attempt) ->
     if not choices:
         return f"service {service.name!r} has no backends: 'plait backend add {service.name} PORT' adds one"
     if not chosen:
-        why = "; ".join(_passed_over(each.state, attempt) for each in choices[:3])
+        why = "; ".join(_passed_over(each, attempt) for each in choices[:3])
         more = "; ..." if len(choices) > 3 else ""
         return f"no backend of service {service.name!r} takes new connections: {why}{more}"
     failing = [each for each in chosen if each.reason]
@@ -145,8 +211,11 @@ def _reason(service: Service, choices: list[BackendChoice], attempt: Attempt) ->
     return f"{len(failing)} of {counted(len(chosen), 'backend')} fail, like {where}: {failing[0].reason}"
 
 
-def _passed_over(state: BackendState, attempt: Attempt) -> str:
+def _passed_over(choice: BackendChoice, attempt: Attempt) -> str:
     """Return why a backend gets no new connections."""
+    state = choice.state
+    if choice.excluded:
+        return f"{state.name!r} {choice.excluded}"
     if not state.is_alive:
         return f"{state.name!r} is dead ({state.reason})"
     if state.backend.is_draining:

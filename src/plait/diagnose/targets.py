@@ -33,6 +33,7 @@ from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable
+from plait.store.relations import ports_of_backends
 
 ZONE = "plait.internal"
 
@@ -168,11 +169,13 @@ async def _tasks(reading: ViewReader, store: Store, service: str, target: str) -
     """The first of the endpoints behind a service."""
     await reading.service(service)
     backends = [each for each in reading.stored.backends if each.service == service]
-    records = await read_all(store, [keys.port(each.network, each.port) for each in backends])
+    records = await read_all(store, ports_of_backends(backends))
     ports = sorted(readable(Port, records), key=lambda each: each.name)
-    if not ports:
-        return None
-    return Target(port=ports[0], note=_note(target, [ip for port in ports for ip in port.ips]))
+    addresses = [ip for each in backends if each.port is None for ip in each.ips]
+    note = _note(target, [*(ip for port in ports for ip in port.ips), *addresses])
+    if ports:
+        return Target(port=ports[0], note=note)
+    return Target(address=addresses[0], note=note) if addresses else None
 
 
 def _note(name: str, addresses: Sequence[str]) -> str:

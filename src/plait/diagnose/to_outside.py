@@ -19,10 +19,8 @@ from plait.model.entities import Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, V6Egress, is_unique_local, ours
 from plait.model.host_uplink import (
     ABILITY,
-    GATEWAY,
+    is_closed,
     is_host_uplink,
-    is_private,
-    tunnel_ports,
     version_of,
 )
 from plait.model.policy import Protocol
@@ -239,7 +237,7 @@ def _by_host_uplink(
     addresses = stored.hosts[host].addresses if host in stored.hosts else ()
     # The host's endpoints leave with this address by its default route.
     source = next((each for each in addresses if version_of(each) == version), None)
-    guarded = "" if opens is None else _guard(stored, target, opens.protocol, opens.number)
+    guarded = "" if opens is None else guard(stored, target, opens.protocol, opens.number)
     if not host:
         return replace(leaving, reason=guarded)
     note = f"the routes and the firewall of host {host!r} decide from there on"
@@ -344,10 +342,8 @@ def missing_link(stored: Stored, host: str) -> str:
     return f"the host uplink of host {host!r} is not ready: 'plait status' shows why"
 
 
-def _guard(stored: Stored, target: str, protocol: Protocol, number: int) -> str:
+def guard(stored: Stored, target: str, protocol: Protocol, number: int) -> str:
     """Return why no endpoint may open this connection; "" if it may."""
     hosts = stored.hosts.values()
-    is_tunnel = protocol is Protocol.UDP and number in tunnel_ports(hosts)
     is_in_mesh = any(each.encryption and each.vtep == target for each in hosts)
-    is_on_link = is_private(target) and target != GATEWAY[version_of(target)]
-    return GUARDED if is_tunnel or is_in_mesh or is_on_link else ""
+    return GUARDED if is_in_mesh or is_closed(hosts, protocol, target, number) else ""

@@ -276,6 +276,9 @@ async def _to_service(
     question = replace(question, to_address=wanted)
     attempt = _attempt(records.stored, sender, resolved, question)
     await records.service(service.id)
+    for each in [each for each in records.stored.backends if each.service == service.id and not each.port]:
+        if attempt is not None and (address := each.address(attempt.family)) is not None:
+            await records.between(sender, attempt.source, address)
     await records.outside()
     answer = WhyVerdict(
         records.stored, sender, attempt=attempt, notes=(resolved.note,) if resolved.note else ()

@@ -8,7 +8,7 @@ from plait.fields import table
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
 from plait.intent.services.service_spec import parse_health, parse_port
 from plait.model import spelling
-from plait.model.services import Affinity, HealthCheck, Service, ServicePort
+from plait.model.services import Affinity, Backend, HealthCheck, Service, ServicePort
 
 if TYPE_CHECKING:
     from plait.intent.services.service_state import BackendState
@@ -22,6 +22,14 @@ def _port_text(port: ServicePort) -> str:
     return table.port_mapping(port.number, port.target, port.protocol) + (
         f"={port.name}" if port.name else ""
     )
+
+
+PORT = Notation(parse_port, _port_text)
+
+
+def own_ports(backend: Backend) -> list[str] | None:
+    """Return the ports that a backend has in place of its service's."""
+    return None if backend.ports is None else list(map(_port_text, backend.ports))
 
 
 def _health(text: str) -> str:
@@ -63,7 +71,7 @@ class ServiceFields:
     ports: tuple[str, ...] = option(
         REQUIRED,
         "NUMBER[:TARGET][/PROTOCOL][=NAME], like 80:8080/tcp.",
-        Notation(parse_port, _port_text),
+        PORT,
         Flag(
             "--port NUMBER[:TARGET][/PROTOCOL][=NAME]",
             create="A service port and the backend port to which it forwards, like 80:8080/tcp=http; "
@@ -79,6 +87,12 @@ class ServiceFields:
             "Keep all connections of a client at one backend, or choose one for each connection.",
             shows_default=True,
         ),
+    )
+    local: bool = option(
+        False,
+        "Whether clients inside get only the backends of their own host.",
+        Flag("--local/--no-local", "Give clients inside only the backends of their own host."),
+        stored="is_local",
     )
     health: str = option(
         NO_CHECK,
@@ -159,11 +173,12 @@ HEALTH_PARTS = {
 
 
 class BackendRow(TypedDict):
-    """A backend of a service. `said_by` is the host that checked its health."""
+    """A backend. `said_by` is the host that checked its health. An address has no `port_id`."""
 
     port: str
-    port_id: str
+    port_id: str | None
     addresses: list[str]
+    serve: list[str] | None
     weight: int
     draining: bool
     health: str
@@ -183,6 +198,7 @@ class ServiceRow(TypedDict):
     mac: str
     ports: list[str]
     affinity: str
+    local: bool
     health: HealthRow | None
     aliases: list[str]
 
@@ -209,6 +225,7 @@ def backend_row(state: "BackendState") -> BackendRow:
         "port": state.name,
         "port_id": backend.port,
         "addresses": list(backend.ips),
+        "serve": own_ports(backend),
         "weight": backend.weight,
         "draining": backend.is_draining,
         "health": ALIVE if state.is_alive else DEAD,

@@ -59,8 +59,9 @@ PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
 In networks with the transport `direct`, DIRECT_SENDER and DIRECT come before TRANSPORT, and DIRECT_FROM to
 DIRECT_JOINED come between CLASSIFY and L2 (`features/direct/flows.py`).
 A packet goes down only, so no loop is possible. Fragments alone come back, once each: to the table where
-they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Gaps between the numbers
-are reserved for future tables.
+they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Packets between a
+published port and a backend by address go from a tracker back to LEAVE, with a lower TTL. Gaps between the
+numbers are reserved for future tables.
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
@@ -429,10 +430,10 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.ENTER_BACKEND,
         "to which endpoint, now that the connection is known?",
-        "ct_state ct_nw_proto ct_mark ct_label reg0 reg2 reg9 reg10 reg11 ip_frag eth_dst"
+        "ct_state ct_nw_proto ct_mark ct_label reg0 reg2 reg9 reg10 reg11 ip_frag eth_dst tcp_flags"
         f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (
-            *(Table.ENTER, Table.LOCAL, Table.ENTER_SLOT, Table.NEIGHBOUR),
+            *(Table.LEAVE, Table.ENTER, Table.LOCAL, Table.ENTER_SLOT, Table.NEIGHBOUR),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
         ),
         "drop: the connection belongs to no endpoint",
@@ -441,14 +442,17 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.ENTER_SLOT,
         "to which backend of a published service? To the one in the connection's slot",
         f"ct_mark reg10 reg11 ip_frag {_IP_FIELDS}",
-        (Table.ENTER_OTHER_SLOT, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
+        (
+            *(Table.LEAVE, Table.ENTER_OTHER_SLOT),
+            *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
+        ),
         "drop: the service has no backend",
     ),
     _declare(
         Table.ENTER_OTHER_SLOT,
         "to which other one, in place of one that takes no new connections?",
         f"reg10 reg11 {_IP_FIELDS}",
-        (Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
+        (Table.LEAVE, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
         "drop: the service has no backend",
     ),
     _declare(

@@ -105,3 +105,14 @@ def tunnel_ports(hosts: Iterable[LiveHost]) -> tuple[int, ...]:
     into any network.
     """
     return tuple(sorted({port for host in hosts for port in (*host.ports.values(), *host.sends_also_to)}))
+
+
+def addresses_of(host: LiveHost | None) -> set[str]:
+    """Return the known addresses of a host: of its underlay, of its host uplink, and on the private link."""
+    return {*GATEWAY.values(), *(() if host is None else (*host.vteps, *host.addresses))}
+
+
+def is_closed(hosts: Iterable[LiveHost], protocol: Protocol, address: str, port: int) -> bool:
+    """Return whether a connection goes to these hosts' tunnel ports, or past the host on the private link."""
+    is_tunnel = protocol is Protocol.UDP and port in tunnel_ports(hosts)
+    return is_tunnel or (is_private(address) and address != GATEWAY[version_of(address)])

@@ -3,11 +3,12 @@
 The client's host chooses the backend, and the backend's host checks its health.
 
 Service          its addresses, ports, and how a client's backend is chosen
-Backend          one endpoint of a service, with its weight
+Backend          one endpoint of a service, or an address behind it, with its weight
 BackendHealth    the health of a backend, as its host reports it
 Declaration      the service settings in a container's labels
 """
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import ClassVar
 
@@ -21,6 +22,8 @@ from plait.model.policy import Protocol
 MAX_WEIGHT = 16
 MAX_SLOTS = 1024
 MIN_INTERVAL_MS = 100
+CHOOSES_BACKENDS = "backend choice"
+"""The ability of an agent to read backends by address, `Backend.ports` and `Service.is_local`."""
 
 
 class Affinity(StrEnum):
@@ -88,6 +91,13 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
             )
 
 
+def _check_unique(ports: tuple[ServicePort, ...], owner: str) -> None:
+    numbers = [(port.protocol, port.number) for port in ports]
+    if len(set(numbers)) != len(numbers):
+        protocol, number = next(each for each in numbers if numbers.count(each) > 1)
+        raise Invalid(f"{owner} has port {number}/{protocol} twice: name each once")
+
+
 class Readiness(StrEnum):
     """A container's state in its engine. `UNREADY`: not healthy yet, unhealthy, or paused."""
 
@@ -126,7 +136,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     It is reachable from the network, and from all networks that routers join with it. `mac` answers for the
     addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
     check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
-    deleted with its last backend.
+    deleted with its last backend. `is_local`: clients inside get only the backends of their own host.
     """
 
     kind: ClassVar[str] = "service"
@@ -143,6 +153,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     aliases: tuple[str, ...] = ()
     declared: Declaration | None = None
     is_auxiliary: bool = False
+    is_local: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")
@@ -152,10 +163,12 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.canonical_mac(self.mac)
         for fixed in self.addresses:
             checks.address(fixed.address)
-        numbers = [(port.protocol, port.number) for port in self.ports]
-        if len(set(numbers)) != len(numbers):
-            protocol, number = next(each for each in numbers if numbers.count(each) > 1)
-            raise Invalid(f"service {self.name} has port {number}/{protocol} twice: name each once")
+        _check_unique(self.ports, f"service {self.name}")
+
+    @property
+    def needs_schema(self) -> int:
+        """An agent that does not know `is_local` would choose the backends of all hosts."""
+        return 5 if self.is_local else 1
 
     @property
     def ips(self) -> tuple[str, ...]:
@@ -168,40 +181,99 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
 
         It is the check's own port, or else the target of the service's first port of that protocol.
         """
+        return self.checked_among(self.ports)
+
+    def checked_among(self, ports: Iterable[ServicePort]) -> int | None:
+        """As `checked_port`, for a backend that serves these ports."""
         if self.health is None or self.health.port is not None:
             return None if self.health is None else self.health.port
         wanted = Protocol.UDP if self.health.check is Check.UDP else Protocol.TCP
-        return next((port.target for port in self.ports if port.protocol is wanted), None)
+        return next((port.target for port in ports if port.protocol is wanted), None)
 
 
 class Backend(Entity, frozen=True, kw_only=True, gc=False):
     """One endpoint of a service, at `port`. New connections are distributed over slots, and a backend has as
     many slots as its weight. It keeps the numbers of its slots, so that a change of one backend moves no
     connections of another. `is_draining`: it keeps its connections and gets no new ones. `declared`: None
-    if a user added it."""
+    if a user added it.
+
+    Without `port` and `network` it is a backend by address: whatever clients reach at `ips`, at most one of
+    each IP version. No host checks its health. `ports`: it serves only these of the service's ports, at their
+    own targets; None: all, at the service's targets.
+    """
 
     kind: ClassVar[str] = "backend"
 
     service: str
-    port: str
-    network: str
+    port: str | None = None
+    network: str | None = None
     ips: tuple[str, ...]
     slots: tuple[int, ...]
     is_draining: bool = False
     declared: Declaration | None = None
+    ports: tuple[ServicePort, ...] | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.service, "service id")
-        checks.name(self.port, "port id")
         for address in self.ips:
             checks.address(address)
+        if self.port is None:
+            self._check_addresses()
+        else:
+            checks.name(self.port, "port id")
+        if self.ports:
+            _check_unique(self.ports, "a backend")
         if not 1 <= len(self.slots) <= MAX_WEIGHT or not all(0 <= slot < MAX_SLOTS for slot in self.slots):
             raise Invalid(f"backend with weight {len(self.slots)}: choose 1 to {MAX_WEIGHT}")
+
+    def _check_addresses(self) -> None:
+        """A published port's packets pass no router that would drop such addresses, so no record has one."""
+        if not self.ips or len({":" in each for each in self.ips}) != len(self.ips):
+            raise Invalid(
+                f"backend {self.key!r} needs one address, or one of each IP version: add each alone"
+            )
+        for each in map(checks.ip, self.ips):
+            is_special = each.is_multicast or each.is_unspecified or each.is_loopback or each.is_link_local
+            if is_special or str(each) == "255.255.255.255" or getattr(each, "ipv4_mapped", None):
+                raise Invalid(f"no packet is routed to backend {each}: choose a machine's routable address")
+
+    @property
+    def needs_schema(self) -> int:
+        """An older agent needs a port, and would send every port of the service to the service's target."""
+        return 5 if self.port is None or self.ports is not None else 1
+
+    @property
+    def key(self) -> str:
+        """Unique in its service: the id of its port, or its addresses joined by a comma."""
+        return self.port or ",".join(self.ips)
 
     @property
     def id(self) -> str:
         """Unique in the cluster."""
-        return f"{self.service}/{self.port}"
+        return f"{self.service}/{self.key}"
+
+    @property
+    def place(self) -> tuple[str, str] | None:
+        """The ids of its network and its port; None for a backend by address."""
+        return None if self.network is None or self.port is None else (self.network, self.port)
+
+    def address(self, version: int) -> str | None:
+        """Return its address of that IP version (4 or 6) that the service forwards to."""
+        return next((each for each in self.ips if (":" in each) == (version == 6)), None)
+
+    def target(self, port: ServicePort) -> int | None:
+        """Return its own port behind a port of its service; None if it does not serve that one."""
+        if self.ports is None:
+            return port.target
+        same = (each for each in self.ports if (each.protocol, each.number) == (port.protocol, port.number))
+        return next((each.target for each in same), None)
+
+    def served(self, service: Service) -> tuple[ServicePort, ...]:
+        """Return the service's ports that it serves, each with its own target."""
+        if self.ports is None:
+            return service.ports
+        targets = ((each, self.target(each)) for each in service.ports)
+        return tuple(msgspec.structs.replace(each, target=to) for each, to in targets if to is not None)
 
     @property
     def weight(self) -> int:

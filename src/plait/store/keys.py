@@ -140,7 +140,8 @@ def address_entry(group: str, prefix: str) -> str:
 service = KeyPattern[str]("service/{id}/info")
 SERVICES = service.prefix()
 
-backend = KeyPattern[str, str]("service/{service}/backend/{port}")
+backend = KeyPattern[str, str]("service/{service}/backend/{key}")
+"""`key` is the id of its port, or its addresses."""
 
 backend_health = KeyPattern[str, str]("service/{service}/health/{port}")
 """Written by the host where the port is."""

@@ -158,7 +158,18 @@ def service_needs(service: Service) -> Iterator[str]:
 
 def of_backend(backend: Backend) -> Derived:
     """The service's use of the port."""
-    yield keys.used(backend.port, Service.kind, backend.service), backend.service
+    if backend.port is not None:
+        yield keys.used(backend.port, Service.kind, backend.service), backend.service
+
+
+def backend_needs(backend: Backend) -> Iterator[str]:
+    yield keys.service(backend.service)
+    yield from ports_of_backends([backend])
+
+
+def ports_of_backends(backends: Iterable[Backend]) -> list[str]:
+    """Return the keys of the ports of backends; a backend by address has none."""
+    return [keys.port(*place) for each in backends if (place := each.place) is not None]
 
 
 # -- external networks

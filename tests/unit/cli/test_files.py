@@ -70,6 +70,8 @@ group set plain --egress deny
 service create shop --network web --subnet v4 --port 80:8080=http --affinity client --alias store
 service set shop --health http:/up --health-port 81 --interval 5 --timeout 2 --rise 2 --fall 3
 backend add shop a --weight 2
+service create near --network web --subnet v4 --port 80 --port 53/udp --local
+backend add near 192.0.2.7,2001:db8::7 192.0.2.8 --serve 80:9000
 backend drain shop a
 http create shop.example.com --service shop --port 80
 port create fw-in --network web

@@ -11,7 +11,7 @@ from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import HostSnatAddresses
 from plait.model.policy import Protocol
-from plait.model.services import BackendHealth
+from plait.model.services import CHOOSES_BACKENDS, BackendHealth
 from plait.model.view.records import PeerStates
 from plait.store import keys
 from plait.store.api import Put
@@ -36,7 +36,7 @@ def world(plait):
     alone. Service shop in web leads port 80 to 8080 of b, c and d; d lets nobody in but group clients (a)."""
     for host, vtep in VTEPS.items():
         plait.ok("host", "create", host)
-        plait.put(Put(keys.host(host), encode(LiveHost(name=host, vtep=vtep))))
+        plait.put(Put(keys.host(host), encode(LiveHost(name=host, vtep=vtep, abilities=(CHOOSES_BACKENDS,)))))
     for number, network in enumerate(("web", "data", "other")):
         plait.ok("network", "create", network)
         for name, prefix in (
@@ -464,6 +464,73 @@ def test_a_published_service_leads_to_its_backends(world) -> None:
     chosen = {each["port"]: each["chosen"] for each in answer["from_outside"]["service"]["backends"]}
     assert chosen == {"b": True, "c": True, "d": False}
     assert "service shop, 80/tcp: balanced to one of 2 of 3 backends" in text
+
+
+def by_address(world, *addresses: str) -> None:
+    world.ok("service", "set", "shop", "--health", "none")
+    world.ok("backend", "remove", "shop", "b", "c", "d")
+    world.ok("backend", "add", "shop", *addresses)
+
+
+def warnings_of_services(world) -> list[str]:
+    problems = world("status", "-o", "json").json["problems"]
+    return [each["text"] for each in problems if each["kind"] == "service"]
+
+
+def test_a_backend_by_address_is_judged_like_a_connection_to_that_address(world) -> None:
+    a, d = port_of(world, "a").ips[0], port_of(world, "d").ips[0]
+    by_address(world, "192.0.2.7", a, d)
+    answer, text = passes(world, "a", "shop", "--port", "80")
+    assert all(each["passes"] for each in backends(answer).values())
+    assert "192.0.2.7:8080" in text
+    assert "it is the sender itself" in text
+    answer, _ = fails(world, "b", "shop", "--port", "80")
+    assert [name for name, each in backends(answer).items() if each["passes"]] == ["192.0.2.7"]
+    assert "192.0.2.7" in world("why", "a", "tasks.shop", "--port", "8080").out
+    assert warnings_of_services(world) == []
+    world.ok("router", "unset-gateway", "r")
+    answer, _ = fails(world, "a", "shop", "--port", "80")
+    assert backends(answer)["192.0.2.7"]["reason"] == "no router has a route to 192.0.2.7"
+    assert warnings_of_services(world) == [
+        "no router of network 'web' has a route to 192.0.2.7: add a route or a gateway"
+    ]
+
+
+def test_a_published_port_skips_an_address_inside_and_status_warns(world) -> None:
+    inside = port_of(world, "c").ips[0]
+    by_address(world, "192.0.2.7", inside)
+    world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
+    answer, _ = passes(world, "--from-outside", CLIENT, "203.0.113.101:8080")
+    chosen = {name: each["chosen"] for name, each in backends(answer["from_outside"]).items()}
+    assert chosen == {"192.0.2.7": True, inside: False}
+    assert warnings_of_services(world) == [
+        f"published port 8080/tcp skips {inside}, which is not routed to network 'wan': make its port the "
+        "backend"
+    ]
+
+
+def test_a_backend_is_judged_at_its_own_target_and_only_for_its_own_ports(world) -> None:
+    world.ok("service", "set", "shop", "--port", "80:8080", "--port", "443")
+    world.ok("backend", "set", "shop", "b", "--serve", "80:9000")
+    answer, _ = passes(world, "a", "shop", "--port", "80")
+    assert {name: each["target"] for name, each in backends(answer).items()} == {
+        "b": 9000,
+        "c": 8080,
+        "d": 8080,
+    }
+    assert "gets nothing: it does not serve port 443" in passes(world, "a", "shop", "--port", "443")[1]
+    assert "80:9000" in world.ok("service", "show", "shop").out
+    world.ok("backend", "set", "shop", "b", "--serve-all")
+    assert backends(passes(world, "a", "shop", "--port", "443")[0])["b"]["target"] == 443
+
+
+def test_a_local_service_has_only_the_backends_of_the_senders_host(world) -> None:
+    world.ok("service", "set", "shop", "--local")
+    answer, _ = fails(world, "a", "shop", "--port", "80")
+    assert "'b' is not on the sender's host, and the service is local" in answer["reason"]
+    by_address(world, *VTEPS.values(), "b")
+    answer, _ = passes(world, "a", "shop", "--port", "80")
+    assert [name for name, each in backends(answer).items() if each["chosen"]] == [VTEPS["h1"]]
 
 
 def test_a_published_service_whose_backends_have_no_way_back_is_not_reached(world) -> None:

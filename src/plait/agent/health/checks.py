@@ -99,7 +99,7 @@ class HealthChecks(Part):
                     self._stale.add(id)
                 case "service":
                     backends = view.members("backends", id).values()
-                    self._stale.update(each.port for each in backends if isinstance(each, Backend))
+                    self._stale.update(each.key for each in backends if isinstance(each, Backend))
                 case "subnets":
                     self._stale.update(view.members("ports of network", id))
                 case "host services":

@@ -178,7 +178,8 @@ def checked_at(lens: Lens, port: str) -> tuple[CheckedBackend, ...]:
 
 def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
     service = lens.service(backend.service)
-    if service is None or service.health is None or service.checked_port is None:
+    port = None if service is None else service.checked_among(backend.served(service))
+    if service is None or service.health is None or port is None or backend.port is None:
         return None
     if backend.declared is not None and backend.declared.is_drained:
         # A check that failed during the container's start would count for an interval after it is healthy.
@@ -186,7 +187,7 @@ def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
     endpoint = lens.endpoint(backend.port)
     if endpoint is None or endpoint.ofport is None or lens.host_services() is None:
         return CheckedBackend(service.id, backend.port, service.health, ())
-    probes = _probes(lens, endpoint, backend, service, service.health, service.checked_port)
+    probes = _probes(lens, endpoint, backend, service, service.health, port)
     return CheckedBackend(service.id, backend.port, service.health, tuple(probes))
 
 
@@ -194,7 +195,7 @@ def _probes(
     lens: Lens, endpoint: ResolvedEndpoint, backend: Backend, service: Service, check: HealthCheck, port: int
 ) -> Iterator[HealthProbe]:
     known = dict(aliases(endpoint))
-    network = lens.network(backend.network)
+    network = lens.network(endpoint.network)
     if network is None:
         return
     families = {":" in address for address in service.ips} or {False, True}

@@ -204,15 +204,15 @@ def _service(lens: RecordLens, service: Service) -> summaries.ServiceSummary:
 
 
 def _backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.BackendSummary:
-    key = keys.port(backend.network, backend.port)
-    port = lens.get(Port, key)
+    key = None if backend.place is None else keys.port(*backend.place)
+    port = None if key is None else lens.get(Port, key)
     reason = lens.not_ready(port) if port else ""
-    health = lens.get(BackendHealth, keys.backend_health(service.id, backend.port))
+    health = lens.get(BackendHealth, keys.backend_health(service.id, backend.key))
     if not reason and service.health and health and not health.is_alive:
         reason = health.reason or "its health check fails"
     return summaries.BackendSummary(
         id=backend.id,
-        name=lens.name(key, service.project),
+        name=backend.key if key is None else lens.name(key, service.project),
         project=service.project,
         service=service.name,
         weight=backend.weight,

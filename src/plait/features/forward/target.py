@@ -26,7 +26,7 @@ from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.policy import Protocol
-from plait.model.services import Affinity, Service
+from plait.model.services import Affinity, Service, ServicePort
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_objects
@@ -50,13 +50,13 @@ class Target(NamedTuple):
 async def resolve(store: Store, project: str, name: str, number: int, *, caller: str) -> Target:
     """Return the target of a connection of `caller`. Raises IntentError, Invalid, StoreError."""
     found = await _find(store, checks.name(project, "project"), name)
-    ports = [each for each in found if isinstance(each, Port)]
+    ends = [(each, number) for each in found if isinstance(each, Port)]
     if isinstance(service := found[0], Service):
-        number, ports = _backend_number(service, number), await _backends(store, service, caller)
+        ends = await _backends(store, service, _tcp_port(service, number), caller)
     refusals = []
-    for port in ports:
+    for port, target in ends:
         try:
-            return Target(port, number, await _host_of(store, port))
+            return Target(port, target, await _host_of(store, port))
         except NotUp as error:
             refusals.append(error)
     raise refusals[0]
@@ -120,23 +120,27 @@ def _identity(thing: Port | Service) -> object:
     return (thing.host, thing.namespace) if isinstance(thing, Port) and thing.namespace else thing.id
 
 
-def _backend_number(service: Service, number: int) -> int:
-    """Return the backends' TCP port behind a service's. Raises IntentError."""
-    targets = {each.number: each.target for each in service.ports if each.protocol is Protocol.TCP}
+def _tcp_port(service: Service, number: int) -> ServicePort:
+    """Raises IntentError if the service has no such port."""
+    targets = {each.number: each for each in service.ports if each.protocol is Protocol.TCP}
     if number not in targets:
         remedy = f"choose {' or '.join(map(str, targets))}" if targets else "name a port behind it"
         raise IntentError(f"service {service.name!r} has no TCP port {number}", remedy)
     return targets[number]
 
 
-async def _backends(store: Store, service: Service, caller: str) -> list[Port]:
-    """Return the healthy backends that are not draining, in a random order by weight. Raises NotUp."""
+async def _backends(store: Store, service: Service, port: ServicePort, caller: str) -> list[tuple[Port, int]]:
+    """Return the ports that take connections, with their targets, in a random order by weight. Raises NotUp.
+
+    Backends by address are left out, because an address is no target.
+    """
     seed = caller if service.affinity is Affinity.CLIENT else random.random()
     # Rendezvous hashing: with affinity, a caller keeps its backend while others are added and removed.
     ranks = {
-        random.Random(f"{seed} {each.port.id}").expovariate(each.backend.weight): each.port
+        random.Random(f"{seed} {each.port.id}").expovariate(each.backend.weight): (each.port, target)
         for each in (await read_state(store, service)).chosen
         if each.port is not None and each.port.project == service.project
+        if (target := each.backend.target(port)) is not None
     }
     if not ranks:
         raise NotUp(

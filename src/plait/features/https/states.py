@@ -14,6 +14,7 @@ from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
+from plait.store.relations import ports_of_backends
 
 
 async def proxies(store: Store) -> list[Port]:
@@ -50,12 +51,12 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
 
 
 async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
-    """Return those of some services (ids) that have a backend in a security group."""
+    """Return those of some services (ids) that have a backend in a security group, or one by address."""
     snapshots = await store.snapshots([keys.backend.prefix(id) for id in services])
     backends = [each for found in snapshots for each in readable(Backend, found.items)]
-    ports = readable(Port, await read_all(store, {keys.port(each.network, each.port) for each in backends}))
+    ports = readable(Port, await read_all(store, set(ports_of_backends(backends))))
     in_groups = {each.id for each in ports if each.groups}
-    return {each.service for each in backends if each.port in in_groups}
+    return {each.service for each in backends if each.port is None or each.port in in_groups}
 
 
 async def _denial(store: Store, service: Service, number: int) -> str:

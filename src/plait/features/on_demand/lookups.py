@@ -112,7 +112,7 @@ def lookup_of(view: View, question: Question) -> Lookup:
             backends = (
                 each for each in view.members("backends", subject).values() if isinstance(each, Backend)
             )
-            return Lookup(network, known=frozenset((each.network, each.port) for each in backends))
+            return Lookup(network, known=frozenset(each.place for each in backends if each.place))
         case LookupKind.COMMON:
             return Lookup(network, prefixes=listed)
         case _:

@@ -36,7 +36,7 @@ class Directory:
 async def read_directory(intent: Intent) -> Directory:
     """Raises StoreError."""
     states = [await read_state(intent.store, each) for each in await intent.services.list()]
-    services = {each.backend.port: state.service.name for state in states for each in state.backends}
+    services = {each.backend.key: state.service.name for state in states for each in state.backends}
     return Directory(await intent.ports.list(), await intent.groups.list(), services)
 
 

@@ -109,6 +109,12 @@ class ViewReader:
         await self.objects(ServiceSource, [id])
         return self.stored.services.get(id)
 
+    async def around(self, services: Iterable[Service]) -> None:
+        """Read the routers that packets from the networks of services may pass."""
+        await self.surroundings(
+            Port(id=each.id, name=each.id, network=each.network, mac=each.mac) for each in services
+        )
+
     async def _follow(self, kinds: Sequence[type[Source]]) -> Needs:
         """Read the needed sources of these kinds, until they name no more."""
         loader = self._loader

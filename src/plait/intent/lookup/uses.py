@@ -56,7 +56,7 @@ class Use(msgspec.Struct, frozen=True):
             case Publication() as publication:
                 return [Delete(key) for key in records_of(publication)]
             case Backend() as backend:
-                health = keys.backend_health(backend.service, backend.port)
+                health = keys.backend_health(backend.service, backend.key)
                 return [Delete(key) for key in (*records_of(backend), health)]
         release = kind_of(type(self.thing)).release
         assert release is not None

@@ -5,120 +5,151 @@ highest, and removing a backend moves no other's. Every commit compares the back
 from, so that no slot has two owners.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import count, islice
 from typing import NamedTuple
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
-from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation
-from plait.intent.errors import Full, IntentError, NotFound, Stale, Taken
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_creation
+from plait.intent.errors import IntentError, NotFound, Stale, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.objects import InProject
+from plait.intent.services import backend_spec
+from plait.intent.services.backend_spec import BackendSpec, Slots
+from plait.intent.services.replacing import Refusal, Replacing, refuse_unreadable, removal
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
-from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Declaration, Service
+from plait.model.services import Backend, Declaration, Service, ServicePort
 from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put
-from plait.store.kinds import records_of
 from plait.store.reads import below, decode_all, read_objects
 
-MAX_USES = 32
-"""Services and addresses that may use one port: a change of its addresses updates them in one commit."""
 _ATTEMPTS = 8
 _REMEMBERED = 1000
 
-_BackendsByPort = Mapping[str, Backend]
-"""All backends of a service, by their ports."""
-
 
 class _Found(NamedTuple):
-    """A service, its backends and a port, read at one revision.
+    """A service, its backends, and a port or else addresses, read at one revision.
 
     `uses`: the number of objects that use the port. `unchanged` holds while service and port are the same,
     `same_backends` while no backend is added, changed or removed.
     """
 
     of: Service
-    at: Port
+    at: Port | tuple[str, ...]
     uses: int
     items: Mapping[str, Item]
-    unchanged: tuple[KeyAt, KeyAt]
+    unchanged: tuple[KeyAt, ...]
     same_backends: PrefixUnchanged
 
     @property
-    def backends(self) -> _BackendsByPort:
-        backends = decode_all(Backend, below(self.items, keys.backend.prefix(self.of.id)))
-        return {each.port: each for each in backends}
+    def backends(self) -> list[Backend]:
+        return decode_all(Backend, below(self.items, keys.backend.prefix(self.of.id)))
+
+    @property
+    def name(self) -> str:
+        return self.at.name if isinstance(self.at, Port) else ",".join(self.at)
+
+    @property
+    def called(self) -> str:
+        return f"port {self.name!r}" if isinstance(self.at, Port) else self.name
+
+    @property
+    def key(self) -> str:
+        """The key of the backend's record, whether that exists or not."""
+        return keys.backend(self.of.id, self.at.id if isinstance(self.at, Port) else self.name)
 
     def backend(self) -> tuple[Backend, KeyAt]:
-        """The port as a backend of the service, and compares that guard this. Raises NotFound."""
-        key = keys.backend(self.of.id, self.at.id)
-        found = self.items.get(key)
+        """The backend of the service, and the compare that guards it. Raises NotFound."""
+        found = self.items.get(self.key)
         if found is None:
             raise NotFound(
-                f"port {self.at.name!r} is not a backend of service {self.of.name!r}",
+                f"{self.called} is not a backend of service {self.of.name!r}",
                 f"'plait service show {self.of.name}' shows its backends",
             )
-        return decode(Backend, found.value), KeyAt(key, found.revision)
+        return decode(Backend, found.value), KeyAt(self.key, found.revision)
 
 
 @dataclass(frozen=True)
 class Backends(InProject):
-    """The backends of the services of one project. Services and ports are named, or given by their ids."""
+    """The backends of the services of one project. Services and ports are named, or given by their ids.
+
+    In place of a port stands an address, or one of each IP version joined by a comma. A port that is named
+    like an address comes first, unless the service has that address as a backend.
+    """
 
     _places: dict[tuple[str, str], tuple[str, str]] = field(default_factory=dict, repr=False, compare=False)
     """The cached record keys of services and ports, by their requested names."""
 
     async def add(
-        self, service: str, port: str, *, weight: int = 1, declared: Declaration | None = None
+        self,
+        service: str,
+        port: str,
+        *,
+        weight: int = 1,
+        ports: tuple[ServicePort, ...] | None = None,
+        declared: Declaration | None = None,
     ) -> Backend:
         """Put a port behind a service. With `declared` it is drained until the service is settled.
 
-        Raises NotFound, Taken (it is there already), Full, IntentError (out of the service's reach), Invalid.
+        `ports`: see `BackendSpec`. Raises NotFound, Taken (it is there already), Full, IntentError (out of
+        the service's reach), Invalid.
         """
-        _check_weight(weight)
+        backend_spec.check(BackendSpec(weight=weight, ports=ports))
 
         async def make(failed: Failed) -> Plan[Backend]:
             found = await self._read(service, port)
             of, at, backends = found.of, found.at, found.backends
-            if at.id in backends:
+            if found.key in found.items:
                 raise Taken(
-                    f"port {at.name!r} is a backend of service {of.name!r} already",
-                    f"'plait backend set {of.name} {at.name} --weight N' gives it another weight",
+                    f"{found.called} is a backend of service {of.name!r} already",
+                    f"'plait backend set {of.name} {found.name} --weight N' gives it another weight",
                 )
-            if found.uses >= MAX_USES:
-                raise Full(
-                    f"{found.uses} services or other objects use port {at.name!r}: {MAX_USES} is the most",
-                    "use another port",
-                )
-            _check_family(of, at)
-            await self._check_reach(of, at)
-            backend = Backend(
-                service=of.id,
-                port=at.id,
-                network=at.network,
-                ips=at.ips,
-                slots=_more_slots(of, backends, weight),
+            _check_ports(of, ports)
+            if isinstance(at, Port):
+                new = backend_spec.at_port(of, at, found.uses)
+                await self._check_reach(of, at)
+            else:
+                new = backend_spec.at_addresses(of, at)
+            backend = msgspec.structs.replace(
+                new,
+                slots=Slots(of, backends).for_weight(weight),
                 is_draining=declared is not None,
                 declared=None if declared is None else _newest(declared, backends),
+                ports=ports,
             )
+            if backend.needs_schema > 1:
+                await refuse_unreadable(self.store)
             return plan_creation(backend, *found.unchanged, found.same_backends)
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
 
-    async def set(self, service: str, port: str, *, weight: int) -> Backend:
-        """Give a backend another weight. Raises NotFound, Full, Invalid."""
-        _check_weight(weight)
+    async def set(
+        self,
+        service: str,
+        port: str,
+        *,
+        weight: int | UnsetType = UNSET,
+        ports: tuple[ServicePort, ...] | UnsetType | None = UNSET,
+    ) -> Backend:
+        """Give a backend another weight, or other ports. Raises NotFound, Full, Invalid."""
 
-        def change(of: Service, before: Backend, backends: _BackendsByPort) -> Backend:
-            slots = before.slots[:weight]
-            more = _more_slots(of, backends, weight - len(slots))
-            return msgspec.structs.replace(before, slots=tuple(sorted((*slots, *more))))
+        def change(found: _Found, before: Backend) -> Backend:
+            wanted = BackendSpec(
+                weight=before.weight if weight is UNSET else weight,
+                ports=before.ports if ports is UNSET else ports,
+            )
+            backend_spec.check(wanted)
+            if wanted.ports != before.ports:
+                _check_ports(found.of, wanted.ports)
+            slots = Slots(found.of, found.backends).for_weight(wanted.weight, before.slots)
+            return msgspec.structs.replace(before, slots=slots, ports=wanted.ports)
 
         return await self._change(service, port, change)
 
@@ -128,19 +159,28 @@ class Backends(InProject):
         Raises NotFound.
         """
         return await self._change(
-            service, port, lambda _, before, __: msgspec.structs.replace(before, is_draining=draining)
+            service, port, lambda _, before: msgspec.structs.replace(before, is_draining=draining)
         )
 
     async def remove(self, service: str, port: str) -> Backend:
         """Take a port from behind a service. Raises NotFound."""
 
         async def make(failed: Failed) -> Plan[Backend]:
-            found = await self._read(service, port)
-            before, is_there = found.backend()
-            removed = [*records_of(before), keys.backend_health(before.service, before.port)]
-            return Plan(before, (is_there,), gone(removed))
+            before, is_there = (await self._read(service, port)).backend()
+            return Plan(before, (is_there,), removal(before))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
+
+    async def replace(self, service: str, specs: Iterable[BackendSpec]) -> list[Refusal]:
+        """Give a service exactly these backends, and return those that are refused, each with its error.
+
+        Kept backends keep their slots, additions come before removals, and nothing is written if nothing
+        differs. Ports of a backend that the service lacks have no effect.
+
+        Raises NotFound (the service), Stale.
+        """
+        found, _ = await self._resolve(Service, service)
+        return await Replacing(self.store, found, self._check_reach).run(specs)
 
     async def reaches(self, service: Service, port: Port) -> bool:
         """Whether the port is in the service's network, or in one that routers join with it."""
@@ -148,24 +188,33 @@ class Backends(InProject):
             return True
         return service.network in await ViewReader(self.store).surroundings([port])
 
-    async def _change(
-        self, service: str, port: str, change: Callable[[Service, Backend, _BackendsByPort], Backend]
-    ) -> Backend:
+    async def _change(self, service: str, port: str, change: Callable[[_Found, Backend], Backend]) -> Backend:
         async def make(failed: Failed) -> Plan[Backend]:
             found = await self._read(service, port)
             before, is_there = found.backend()
-            after = change(found.of, before, found.backends)
+            after = change(found, before)
             if after == before:
                 return Plan(after)
+            if after.needs_schema > before.needs_schema:
+                await refuse_unreadable(self.store)
             return Plan(after, (is_there, found.same_backends), (Put(is_there.key, encode(after)),))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
 
     async def _read(self, service: str, port: str) -> _Found:
-        """One question to the store for ids, and for names that are asked for again; else two.
+        """Raises NotFound, Invalid, Stale."""
+        if ips := backend_spec.addresses_in(port):
+            of, revision = await self._resolve(Service, service)
+            own = await self.store.snapshot(keys.backend.prefix(of.id))
+            same = PrefixUnchanged(keys.backend.prefix(of.id), own.revision)
+            found = _Found(of, ips, 0, own.items, (KeyAt(keys.service(of.id), revision),), same)
+            is_address = found.key in found.items or not checks.is_name(port)
+            if is_address or not await names.find_all(self.store, Port, self.project, [port]):
+                return found
+        return await self._read_port(service, port)
 
-        Raises NotFound, Invalid, Stale.
-        """
+    async def _read_port(self, service: str, port: str) -> _Found:
+        """One question to the store for ids, and for names that are asked for again; else two."""
         places = self._places.get((service, port)) or _places_of_ids(service, port)
         found = None if places is None else await self._read_at(*places)
         if found is not None and self._is_meant(found.of, service) and self._is_meant(found.at, port):
@@ -179,8 +228,9 @@ class Backends(InProject):
                 return found
         raise Stale(f"service {service!r} or port {port!r} changes too often to be read", "try again")
 
-    def _is_meant(self, thing: Service | Port, ref: str) -> bool:
+    def _is_meant(self, thing: Service | Port | tuple[str, ...], ref: str) -> bool:
         """Whether the reference names this object in this project. An id wins over a name."""
+        assert not isinstance(thing, tuple)
         is_called = thing.id == ref or (thing.name == ref and names.record_key(type(thing), ref) is None)
         return is_called and thing.project == self.project
 
@@ -226,39 +276,14 @@ def _places_of_ids(service: str, port: str) -> tuple[str, str] | None:
     return None if of_key is None or at_key is None else (of_key, at_key)
 
 
-def _newest(declared: Declaration, backends: _BackendsByPort) -> Declaration:
+def _newest(declared: Declaration, backends: Iterable[Backend]) -> Declaration:
     """Return the declaration of a new backend."""
-    last = max((each.declared.sequence for each in backends.values() if each.declared), default=0)
+    last = max((each.declared.sequence for each in backends if each.declared), default=0)
     return msgspec.structs.replace(declared, sequence=last + 1, is_drained=True)
 
 
-def _check_weight(weight: int) -> None:
-    if not 1 <= weight <= MAX_WEIGHT:
-        raise Invalid(
-            f"weight {weight} is out of range: choose 1 to {MAX_WEIGHT}, or drain the backend to give it "
-            "no new connections"
-        )
-
-
-def _check_family(of: Service, at: Port) -> None:
-    if not at.ips:
-        raise Invalid(
-            f"port {at.name!r} has no address that service {of.name!r} could forward to: give it one"
-        )
-    if {":" in each for each in at.ips}.isdisjoint(":" in each for each in of.ips):
-        raise Invalid(
-            f"port {at.name!r} has {', '.join(at.ips)} and service {of.name!r} {', '.join(of.ips)}, "
-            "which are not of one family: give the port an address of the service's"
-        )
-
-
-def _more_slots(of: Service, backends: _BackendsByPort, wanted: int) -> tuple[int, ...]:
-    """The lowest slots that no backend has. Raises Full."""
-    taken = {slot for backend in backends.values() for slot in backend.slots}
-    free = tuple(islice((slot for slot in count() if slot not in taken), max(0, wanted)))
-    if free and free[-1] >= MAX_SLOTS:
-        raise Full(
-            f"the backends of service {of.name!r} weigh {len(taken)} already, and {MAX_SLOTS} is the most",
-            "give some of them a lower weight",
-        )
-    return free
+def _check_ports(of: Service, ports: Iterable[ServicePort] | None) -> None:
+    has = [f"{each.number}/{each.protocol}" for each in of.ports]
+    for each in ports or ():
+        if (asked := f"{each.number}/{each.protocol}") not in has:
+            raise Invalid(f"service {of.name!r} has no port {asked}: choose among {', '.join(has)}")

@@ -190,7 +190,9 @@ def _adopted(state: _State, declaration: Declaration) -> _State:
         for each in state.publications
     ]
     ready = replace(declaration, readiness=Readiness.READY)
-    backends = [replace(each, declared=each.declared or ready) for each in state.backends]
+    backends = [
+        replace(each, declared=each.declared or ready) if each.port else each for each in state.backends
+    ]
     return _State(service, backends, publications)
 
 
@@ -228,7 +230,7 @@ def _changes(
         writes.append(Put(keys.service(after.service.id), encode(after.service)))
     backends = [now for was, now in zip(before.backends, after.backends, strict=True) if was != now]
     for backend in sorted(backends, key=lambda each: each.is_draining)[:_BACKENDS_AT_ONCE]:
-        key = keys.backend(backend.service, backend.port)
+        key = keys.backend(backend.service, backend.key)
         compares.append(KeyAt(key, revisions[key]))
         writes.append(Put(key, encode(backend)))
     return compares, writes

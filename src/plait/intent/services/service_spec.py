@@ -22,7 +22,8 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     """A requested service: `network` and `subnets` by name or id; Plait chooses the fields left out.
 
     Without `addresses` and `subnets` it gets one address of each IP version that the network has subnets of.
-    `is_declared`: its ports and its health check follow the labels of its containers.
+    `is_declared`: its ports and its health check follow the labels of its containers. `is_local`: clients
+    inside get only the backends of their own host.
     """
 
     name: str
@@ -35,6 +36,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     aliases: tuple[str, ...] = ()
     is_declared: bool = False
     is_auxiliary: bool = False
+    is_local: bool = False
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import below, read_all, readable
+from plait.store.relations import ports_of_backends
 
 
 class BackendState(msgspec.Struct, frozen=True):
@@ -26,12 +27,8 @@ class BackendState(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The name of its port."""
-        return self.backend.port if self.port is None else self.port.name
-
-    def address(self, version: int) -> str | None:
-        """Return the address of that family (4 or 6) that the service forwards to."""
-        return next((each for each in self.backend.ips if (":" in each) == (version == 6)), None)
+        """The name of its port, or its addresses."""
+        return self.backend.key if self.port is None else self.port.name
 
     @property
     def is_alive(self) -> bool:
@@ -61,7 +58,7 @@ async def read_state(store: Store, service: Service) -> ServiceState:
     backends = list(readable(Backend, below(found, keys.backend.prefix(service.id))))
     healths = readable(BackendHealth, below(found, keys.backend_health.prefix(service.id)))
     health_by_port = {each.port: each for each in healths}
-    records = await read_all(store, [keys.port(each.network, each.port) for each in backends])
+    records = await read_all(store, ports_of_backends(backends))
     ports = {port.id: port for port in readable(Port, records)}
     hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
     statuses = await read_statuses(store, ports.values())
@@ -79,9 +76,9 @@ def state_of(
     """Combine the records: by port id `healths`, `ports`, and `unready`, why some can't be reached."""
     states = []
     for backend in backends:
-        port = ports.get(backend.port)
-        health = None if service.health is None else healths.get(backend.port)
-        reason = unready.get(backend.port, "")
+        port = ports.get(backend.key)
+        health = None if service.health is None else healths.get(backend.key)
+        reason = unready.get(backend.key, "")
         if not reason and health is not None and not health.is_alive:
             reason = health.reason or "its health check fails"
         states.append(BackendState(backend, port, reason, None if health is None else health.host))

@@ -21,6 +21,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, InUse, NotFound, some
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
@@ -36,10 +37,11 @@ from plait.model.codec import decode
 from plait.model.dns_names import names_of_service
 from plait.model.entities import ProjectObject
 from plait.model.external import Publication
-from plait.model.services import Affinity, Backend, Declaration, Service, ServicePort
+from plait.model.services import CHOOSES_BACKENDS, Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 from plait.store.kinds import records_of
+from plait.store.reads import decode_all
 
 
 class Services(NamedObjects[Service]):
@@ -52,6 +54,8 @@ class Services(NamedObjects[Service]):
 
         Raises NotFound (network, subnet), Taken (name, alias, address), Full, Invalid.
         """
+        if spec.is_local:
+            await _refuse_older_agents(self.store)
         making = _Making(self.store, self.project, spec)
         return await carry_out(self.store, making.plan, f"service {spec.name!r}")
 
@@ -72,13 +76,17 @@ class Services(NamedObjects[Service]):
         affinity: Affinity | UnsetType = UNSET,
         health: HealthCheckChange | UnsetType | None = UNSET,
         aliases: tuple[str, ...] | UnsetType = UNSET,
+        is_local: bool | UnsetType = UNSET,
     ) -> Service:
         """Change the given fields; `health` None: backends are not checked any more.
 
-        Raises NotFound, Taken (name, alias), InUse (a port that is published goes), Invalid.
+        Raises NotFound, Taken (name, alias), InUse (a port that is published goes, or a health check
+        meets a backend by address), Invalid.
         """
         aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
-        changes = given({"name": name, "ports": ports, "affinity": affinity, "aliases": aliases})
+        changes = given(
+            {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases, "is_local": is_local}
+        )
 
         async def make(failed: Failed) -> Plan[Service]:
             before, revision = await self._resolve(Service, ref)
@@ -87,11 +95,15 @@ class Services(NamedObjects[Service]):
                 wanted = None if health is None else health.of(before.health)
                 after = msgspec.structs.replace(after, health=wanted)
             service_spec.check(after)
+            if after.is_local and not before.is_local:
+                await _refuse_older_agents(self.store)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
             compares, writes = updated(before, after, revision)
             if after.ports != before.ports:
                 compares.append(await self._refuse_published(before, after))
+            if after.health is not None and before.health is None:
+                compares.append(await self._refuse_addresses(before))
             if names_of_service(after) != names_of_service(before):
                 view = await load(self.store, self.project, before.network)
                 compares.append(view.unchanged)
@@ -107,6 +119,19 @@ class Services(NamedObjects[Service]):
         await delete_service(self.store, self.project, service.id, cascade=cascade)
         return service
 
+    async def _refuse_addresses(self, service: Service) -> Compare:
+        """Return a compare that holds while the service has no backend by address. Raises InUse."""
+        prefix = keys.backend.prefix(service.id)
+        found = await self.store.snapshot(prefix)
+        for each in decode_all(Backend, found.items):
+            if each.port is None:
+                raise InUse(
+                    f"no host can run a health check for backend {each.key} of service {service.name!r}, "
+                    "because that is an address",
+                    f"run 'plait backend remove {service.name} {each.key}' first",
+                )
+        return PrefixUnchanged(prefix, found.revision)
+
     async def _refuse_published(self, before: Service, after: Service) -> Compare:
         """Return compares that hold while no removed port is published. Raises InUse."""
         uses = await uses_of(self.store, before.id)
@@ -119,6 +144,10 @@ class Services(NamedObjects[Service]):
                     f"run 'plait unpublish {each.name}' first",
                 )
         return uses.unchanged
+
+
+async def _refuse_older_agents(store: Store) -> None:
+    await refuse_older_agents(store, CHOOSES_BACKENDS, "keep a service local")
 
 
 class _Making:
@@ -164,6 +193,7 @@ class _Making:
             aliases=tuple(map(spelling.domain, spec.aliases)),
             declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
             is_auxiliary=spec.is_auxiliary,
+            is_local=spec.is_local,
         )
         service_spec.check(service)
         if not fixed:

@@ -9,19 +9,21 @@ from msgspec import structs
 from plait import features
 from plait.fields import table
 from plait.fields.ports import PAIR, PortFields
-from plait.fields.services import NO_CHECK, ServiceFields, check_text
+from plait.fields.services import NO_CHECK, PORT, ServiceFields, check_text
 from plait.fields.table import REQUIRED, option, settings_of
 from plait.intent import Intent, PortSpec
 from plait.intent.closing import named_groups
 from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
-from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
+from plait.intent.services.backend_spec import addresses_in
+from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
 from plait.manifest.kinds.objects import (
     AnnexFields,
     Entities,
     ManifestObject,
     NamedObject,
     ObjectIndex,
+    ObjectKey,
     covers,
     differing,
     qos_change,
@@ -30,7 +32,7 @@ from plait.manifest.kinds.topology import SubnetObject, canonical_options, find_
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import Group
-from plait.model.services import Backend, HealthCheck, Service
+from plait.model.services import Backend, HealthCheck, Service, ServicePort
 from plait.model.topology import span
 from plait.store import keys
 
@@ -251,19 +253,41 @@ def _check_fields(check: HealthCheck | None) -> dict[str, Any]:
     }
 
 
+def _backend_name(text: str) -> str:
+    return ",".join(addresses_in(text)) or table.name(text)
+
+
 @dataclass(frozen=True, kw_only=True)
 class BackendObject(ManifestObject):
-    """An endpoint of the service."""
+    """An endpoint of the service, or an address."""
 
     kind, section, part_of, shorthand = "backend", "backends", "service", "port"
     entity = Backend
 
-    port: str = option(REQUIRED, "Name of the endpoint's port.", table.name, refers_to="port")
+    port: str = option(REQUIRED, "Name of the endpoint's port; or an address, or IPV4,IPV6.", _backend_name)
     weight: int = option(1, "Its share of new connections, 1 to 16.")
     drain: bool = option(False, "Whether it gets no new connections.", stored="is_draining")
+    serve: tuple[str, ...] | None = option(
+        None, "The only ports that it serves, with its own targets [all].", PORT, stored="ports"
+    )
+
+    @classmethod
+    def stored(cls, entities: Entities) -> Iterator[Self]:
+        for owner, each in cls._records(entities):
+            name = each.key if each.port is None else entities.name(Port, each.port)
+            yield cls.of(each, entities, owner=owner, port=name)
+
+    def _references(self) -> Iterator[tuple[ObjectKey, str]]:
+        yield from super()._references()
+        if not addresses_in(self.port):
+            yield ObjectKey(PortObject.kind, self.port), "port"
+
+    @property
+    def _ports(self) -> tuple[ServicePort, ...] | None:
+        return None if self.serve is None else tuple(map(parse_port, self.serve))
 
     async def create(self, intent: Intent) -> None:
-        await intent.backends.add(self.owner, self.port, weight=self.weight)
+        await intent.backends.add(self.owner, self.port, weight=self.weight, ports=self._ports)
         if self.drain:
             await intent.backends.drain(self.owner, self.port)
 
@@ -271,7 +295,7 @@ class BackendObject(ManifestObject):
         return True
 
     async def update(self, intent: Intent, before: Self) -> None:
-        await intent.backends.set(self.owner, self.port, weight=self.weight)
+        await intent.backends.set(self.owner, self.port, weight=self.weight, ports=self._ports)
         await intent.backends.drain(self.owner, self.port, draining=self.drain)
 
     async def delete(self, intent: Intent) -> None:

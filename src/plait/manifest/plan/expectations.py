@@ -20,7 +20,7 @@ from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service
-from plait.model.topology import span
+from plait.model.topology import Span, span
 
 INTERNET = "internet"
 
@@ -143,12 +143,22 @@ def _inside(judge: ProjectJudge, end: ExpectedEnd) -> Iterator[Party]:
 
 
 def _backends(judge: ProjectJudge, service: Service, end: ExpectedEnd) -> Iterator[_Target]:
-    ids = {each.port for each in judge.entities.all(Backend) if each.service == service.id}
+    backends = {each.key: each for each in judge.entities.all(Backend) if each.service == service.id}
+    found = [
+        (backends[each.id], judge.endpoints([each])) for each in judge.ports.values() if each.id in backends
+    ]
+    for each in (each for each in backends.values() if each.port is None):
+        found += ((each, _at_prefix(judge, span(address))) for address in each.ips)
     first, last = end.ports or (0, 0xFFFF)
-    for party in judge.endpoints(each for each in judge.ports.values() if each.id in ids):
-        for port in service.ports:
+    for backend, parties in found:
+        for party, port in product(parties, backend.served(service)):
             if end.protocol in (Protocol.ANY, port.protocol) and first <= port.number <= last:
                 yield _Target(party, port.protocol, (port.target, port.target))
+
+
+def _at_prefix(judge: ProjectJudge, prefix: Span) -> list[Party]:
+    ports = [each for each in judge.ports.values() if any(prefix.covers(span(ip)) for ip in each.ips)]
+    return judge.endpoints(ports) or judge.within(prefix)
 
 
 def _by_address(judge: ProjectJudge, end: ExpectedEnd) -> list[Party]:
@@ -157,9 +167,7 @@ def _by_address(judge: ProjectJudge, end: ExpectedEnd) -> list[Party]:
         if end.name == INTERNET:
             return judge.internet()
         with suppress(Invalid):
-            prefix = span(str(checks.prefix(end.name)))
-            ports = [each for each in judge.ports.values() if any(prefix.covers(span(ip)) for ip in each.ips)]
-            return judge.endpoints(ports) or judge.within(prefix)
+            return _at_prefix(judge, span(str(checks.prefix(end.name))))
         with suppress(Invalid):
             return judge.named(domains.domain(end.name))
     raise _unknown(judge, end)

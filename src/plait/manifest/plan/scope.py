@@ -194,7 +194,8 @@ def _links(record: Entity) -> Iterator[tuple[Hashable, ...]]:
         case Peering():
             yield from ((Router.kind, record.router), (Router.kind, record.peer))
         case Backend():
-            yield from ((Service.kind, record.service), (Port.kind, record.port))
+            yield Service.kind, record.service
+            yield from [(Port.kind, record.port)] if record.port else []
         case FloatingAddress():
             yield from ((record.kind, record.id), (record.kind, "", record.address))
             yield from [(Port.kind, record.port)] if record.port else []

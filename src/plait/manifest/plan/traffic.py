@@ -199,21 +199,19 @@ class Traffic:
                 if each.floating
                 else self.entities.name(Network, each.network)
             )
-            target, ends = each.target_port, [(each.port, address) for address in each.inside]
+            ends = [(each.port, address, each.target_port) for address in each.inside]
             if each.service is not None:
-                ports = self.entities.get(Service, each.service).ports
-                target = next(
-                    one.target for one in ports if (one.protocol, one.number) == (each.protocol, target)
-                )
+                service = self.entities.get(Service, each.service)
                 ends = [
-                    (one.port, address) for one in self._backends.get(each.service, ()) for address in one.ips
+                    (one.port, address, served.target)
+                    for one in self._backends.get(each.service, ())
+                    for served in one.served(service)
+                    if (served.protocol, served.number) == (each.protocol, each.target_port)
+                    for address in one.ips
                 ]
-            external_path = ExternalPath(
-                f"published port {each.number}/{each.protocol} of {at}",
-                _packets(each.protocol, target, target),
-            )
-            for end in ends:
-                found[end].append(external_path)
+            name = f"published port {each.number}/{each.protocol} of {at}"
+            for port, address, target in ends:
+                found[port, address].append(ExternalPath(name, _packets(each.protocol, target, target)))
         return found
 
 

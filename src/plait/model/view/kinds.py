@@ -193,7 +193,7 @@ def _of_service(service: Service) -> Iterator[Key]:
 
 def _of_backend(backend: Backend) -> Iterator[Key]:
     yield Key("backends", backend.service)
-    yield Key("backends of port", backend.port)
+    yield Key("backends of port", backend.key)
 
 
 def _of_group(group: Group) -> Iterator[Key]:

@@ -111,9 +111,9 @@ class Lens:
         living = None if host is None else self.host(host)
         return living is not None and living.is_unattended
 
-    def attended(self, choices: list[T], port: Callable[[T], str]) -> list[T]:
+    def attended(self, choices: list[T], port: Callable[[T], str | None]) -> list[T]:
         """Return the choices whose port's host has a running agent; all of them if none would be left."""
-        endpoints = ((each, self.endpoint(port(each))) for each in choices)
+        endpoints = ((each, None if (id := port(each)) is None else self.endpoint(id)) for each in choices)
         return [each for each, at in endpoints if at is None or not self.is_unattended(at.host)] or choices
 
     def here(self) -> LiveHost | None:
@@ -239,7 +239,7 @@ class Lens:
 
     def has_to_ask(self, service: Service, backend: Backend) -> bool:
         """Whether the view may lack a live backend, because this host has not looked up the service."""
-        if not self.asks(backend.network) or self.port(backend.port) is not None:
+        if backend.network is None or not self.asks(backend.network) or self.port(backend.key) is not None:
             return False
         return self.question(Question(service.network, LookupKind.SERVICE, service.id).id) is None
 
@@ -355,12 +355,12 @@ class Lens:
         return {version for version in (4, 6) if f"{network}/{version}" in served} if served else set()
 
     def backends(self, service: str) -> tuple[Backend, ...]:
-        """The backends of a service, sorted by port."""
+        """The backends of a service, sorted by key."""
         return self._sorted(Backend, Key("backends", service))
 
-    def backends_at(self, port: str) -> tuple[Backend, ...]:
-        """The backends that a port serves as, sorted."""
-        return self._sorted(Backend, Key("backends of port", port))
+    def backends_at(self, key: str) -> tuple[Backend, ...]:
+        """The backends of all services that are this port, or these addresses (`Backend.key`); sorted."""
+        return self._sorted(Backend, Key("backends of port", key))
 
     def backend_health(self, service: str, port: str) -> BackendHealth | None:
         """The health of a backend, if its host has reported it."""

@@ -5,6 +5,7 @@
                               near routers --gateways--> external networks
     topology --> joined networks --> services
     uplinks --> external networks --published ports--> their target networks and services
+    published services with backends by address --> the routers on their networks
     own routers (this is their gateway host) --> the networks that they are on
     features --> the networks that they send packets to
 
@@ -23,7 +24,7 @@ from plait import features
 from plait.model.collectors import Collector
 from plait.model.external import AT_FLOATING
 from plait.model.routers import Peering, Router, StaticRoute
-from plait.model.services import Backend
+from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
 from plait.model.view.view import View
 
@@ -65,16 +66,21 @@ def needs(
     routers = routed.routers | gateways
     outside = frozenset(external) | _gateways(view, routers)
     published, targets = _published(view, outside)
+    routing = _routing_of(view, places, _with_addresses(view, published))
     wanted = published.union(*(services(network) for network in routed.joined))
     backends = _backends(view, published)
     leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
     joined = routed.joined.union(targets, backends, leaving, *(each.networks(view) for each in features.VIEW))
-    return Needs(routers, joined, joined | routed.networks | outside, wanted)
+    networks = joined | routed.networks | routing.networks | outside
+    return Needs(routers | routing.routers, joined, networks, wanted)
 
 
 def routing_needs(view: View, places: Callable[[str], Iterable[RouterAddress]]) -> Needs:
     """Return the routers that the packets of own ports may pass, and the networks that they lead to."""
-    own = frozenset(view.sets("ports of network"))
+    return _routing_of(view, places, frozenset(view.sets("ports of network")))
+
+
+def _routing_of(view: View, places: Callable[[str], Iterable[RouterAddress]], own: frozenset[str]) -> Needs:
     search = _Search(view, places)
     for network in own:
         for place in places(network):
@@ -113,7 +119,17 @@ def published_here(view: View, *, by_floating: bool = True) -> Iterator[tuple[st
 def _backends(view: View, services: Iterable[str]) -> frozenset[str]:
     """The networks of the backends of services."""
     members = (each for id in services for each in view.members("backends", id).values())
-    return frozenset(each.network for each in members if isinstance(each, Backend))
+    return frozenset(each.network for each in members if isinstance(each, Backend) and each.network)
+
+
+def _with_addresses(view: View, services: Iterable[str]) -> frozenset[str]:
+    """The networks of those services that have a backend by address."""
+    return frozenset(
+        service.network
+        for id in services
+        if (service := view.get(Service, id)) is not None
+        if any(isinstance(each, Backend) and not each.port for each in view.members("backends", id).values())
+    )
 
 
 class _Search:

@@ -120,6 +120,7 @@ def _shared_zones_wanted(view: View) -> Iterator[str]:
     for each in view.all(HostSnatAddresses):
         yield f"exit/{each.network}"
         yield f"published/{each.network}"
+        yield f"translated/{each.network}"
     for router in view.all(Router):
         if router.gateway is not None and view.host in router.gateway.hosts:
             yield f"router/{router.id}"

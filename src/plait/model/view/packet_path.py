@@ -4,7 +4,7 @@ first hop   the endpoint's choice: the target, if it is on a subnet of the endpo
 route       the router's choice: the longest prefix of its routes
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -164,6 +164,29 @@ def way(
     if not hops:
         return PacketPath(router=router, route=route, reason=_dead_end(topology, router, route))
     return PacketPath(router=router, route=route, hops=hops)
+
+
+def longest_route(routes: Iterable[Route], target: str) -> Route | None:
+    """Return the route that packets for an address take among `routes`."""
+    covering = (each for each in routes if span(each.prefix).covers(span(target)))
+    return max(covering, key=lambda each: each.bits, default=None)
+
+
+def is_outward(router: Router, routes: Iterable[Route], subnets: Iterable[Subnet], target: str) -> bool:
+    """Whether a router with these routes sends packets for an address to its external network."""
+    route = longest_route(routes, target)
+    outward = (span(each) for each in outward_prefixes(router, subnets))
+    return any(each.covers(span(target)) and (route is None or each.bits > route.bits) for each in outward)
+
+
+def router_to(
+    target: str, routers: Sequence[Router], routes_of: Callable[[str], Iterable[Route]]
+) -> Router | None:
+    """Return the first of the routers with the longest route to an address, else the first with a gateway."""
+    routed = [(each, route) for each in routers if (route := longest_route(routes_of(each.id), target))]
+    if routed:
+        return max(routed, key=lambda each: each[1].bits)[0]
+    return next((each for each in routers if each.gateway is not None), None)
 
 
 def external_routes(router: Router, subnets: Iterable[Subnet]) -> Iterator[StaticRoute]:

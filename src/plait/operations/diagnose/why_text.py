@@ -154,7 +154,7 @@ def served_lines(stored: "Stored", served: "Served") -> Iterator[str]:
     yield f"service {service.name}, {at}: balanced to one of {len(chosen)} of {len(served.choices)} backends"
     width = max((len(each.state.name) for each in served.choices), default=0)
     for choice in served.choices:
-        yield f"  {choice.state.name:<{width}}  {_place(choice, port.target)}  {_fate(choice)}"
+        yield f"  {choice.state.name:<{width}}  {_place(choice)}  {_fate(choice)}"
     shown = sorted((each for each in chosen if not each.is_sender), key=lambda each: not each.reason)
     for choice in shown[:SHOWN_WHOLE]:
         yield from _ways(stored, choice)
@@ -175,11 +175,11 @@ def _ways(stored: "Stored", choice: "BackendChoice") -> Iterator[str]:
         yield from arrival_lines(stored, choice.arrival)
 
 
-def _place(choice: "BackendChoice", target: int) -> str:
+def _place(choice: "BackendChoice") -> str:
     attempt = choice.attempt
     if attempt is None:
         return ", ".join(choice.state.backend.ips)
-    return _at(attempt.target, target)
+    return _at(attempt.target, attempt.number)
 
 
 def _fate(choice: "BackendChoice") -> str:
@@ -188,6 +188,8 @@ def _fate(choice: "BackendChoice") -> str:
         return "passes: it is the sender itself"
     if choice.attempt is not None:
         return f"does not pass: {choice.reason}" if choice.reason else "passes"
+    if choice.excluded:
+        return f"gets nothing: it {choice.excluded}"
     if not state.is_alive:
         by = "" if state.checked_by is None else f", checked by host {state.checked_by!r}"
         return f"gets nothing: dead ({state.reason}{by})"
@@ -249,13 +251,14 @@ def _choice_json(stored: "Stored", choice: "BackendChoice") -> dict[str, Any]:
     return {
         "port": state.name,
         "address": None if attempt is None else attempt.target,
+        "target": None if attempt is None else attempt.number,
         "weight": state.backend.weight,
         "draining": state.backend.is_draining,
         "alive": state.is_alive,
         "said_by": state.checked_by,
         "chosen": attempt is not None,
         "passes": attempt is not None and not choice.reason,
-        "reason": choice.reason or state.reason or None,
+        "reason": choice.reason or state.reason or (choice.excluded and f"it {choice.excluded}") or None,
         "there": there,
         "back": back,
         "in": None if arrival is None else judgement_json(stored, arrival.judgement),

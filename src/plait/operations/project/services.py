@@ -14,11 +14,12 @@ from plait.fields.services import (
     ServiceFields,
     ServiceRow,
     backend_row,
+    own_ports,
     service_row,
 )
 from plait.intent import Intent
 from plait.intent.lookup import listing
-from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health
+from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
 from plait.model.services import Backend, Service
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -36,6 +37,9 @@ LIST = ListOf(
 )
 BACKEND_COLUMNS = Columns(
     ("port", "addresses", "weight", "draining", "health", "said_by", "reason"), spare=("said_by",)
+)
+_WITH_PORTS = Columns(
+    ("port", "addresses", "serve", "weight", "draining", "health", "said_by", "reason"), spare=("said_by",)
 )
 _OF_CHECK = ("port", "interval_ms", "timeout_ms", "rise", "fall")
 
@@ -75,9 +79,10 @@ async def show(context: Context, service: str) -> Result[ServiceDetails]:
     state = await context.intent.services.state(service)
     row = await SERVICES.row(context.intent, state.service)
     backends = [backend_row(each) for each in state.backends]
+    columns = BACKEND_COLUMNS if all(each["serve"] is None for each in backends) else _WITH_PORTS
     text: list[Block] = [
         Details({**row, "health": _health_text(row["health"])}),
-        Table(backends, BACKEND_COLUMNS, "backends", "  "),
+        Table(backends, columns, "backends", "  "),
     ]
     return Result({**row, "backends": backends}, text)
 
@@ -138,9 +143,10 @@ class ChangedBackend(TypedDict):
     """A backend of a service. `slots` are the hash slots whose new connections it receives."""
 
     port: str
-    port_id: str
+    port_id: str | None
     service_id: str
     addresses: list[str]
+    serve: list[str] | None
     weight: int
     draining: bool
     slots: list[int]
@@ -149,30 +155,53 @@ class ChangedBackend(TypedDict):
 backend = Operations(
     "backend",
     "Manage the backends of a load-balanced service.",
-    "SERVICE and PORT are names or ids. 'plait service show' lists the backends.",
+    "SERVICE and PORT are names or ids; PORT may be an address, or IPV4,IPV6. 'plait service show' lists the "
+    "backends.",
 )
 _WEIGHT = "The backend's share of new connections, relative to the other backends."
 weight_option = partial(click.option, "--weight", type=int, help=_WEIGHT)
+serve_option = click.option(
+    "--serve",
+    metavar="NUMBER[:TARGET][/PROTOCOL]",
+    multiple=True,
+    help="Serve only this port of the service, at this target; repeatable.",
+)
 
 
-@backend.operation("add", "plait backend add shop web-1 web-2")
+@backend.operation("add", "plait backend add shop web-1 192.0.2.7")
 @SERVICES.argument
 @ports_argument
 @weight_option(default=1, show_default=True)
+@serve_option
 async def add(
-    context: Context, service: str, ports: tuple[str, ...], weight: int
+    context: Context, service: str, ports: tuple[str, ...], weight: int, serve: tuple[str, ...]
 ) -> Result[list[ChangedBackend]]:
-    """Add ports to a service as backends, so that they receive new connections."""
-    return await _each(partial(context.intent.backends.add, weight=weight), service, ports, "added")
+    """Add ports or addresses to a service as backends, so that they receive new connections."""
+    add_one = partial(context.intent.backends.add, weight=weight, ports=tuple(map(parse_port, serve)) or None)
+    return await _each(add_one, service, ports, "added")
 
 
 @backend.operation("set", "plait backend set shop web-1 --weight 3")
 @SERVICES.argument
 @click.argument("port", shell_complete=names_of("port"))
-@weight_option(required=True)
-async def set_backend(context: Context, service: str, port: str, weight: int) -> Result[ChangedBackend]:
-    """Change the weight of a backend. Open connections keep their backends."""
-    row = _changed_backend(port, await context.intent.backends.set(service, port, weight=weight))
+@weight_option()
+@serve_option
+@click.option("--serve-all", is_flag=True, help="Serve all ports of the service, at the service's targets.")
+async def set_backend(
+    context: Context, service: str, port: str, weight: int | None, serve: tuple[str, ...], serve_all: bool
+) -> Result[ChangedBackend]:
+    """Change the weight or the ports of a backend. Open connections keep their backends."""
+    if serve and serve_all:
+        raise click.UsageError("--serve and --serve-all exclude each other")
+    if weight is None and not serve and not serve_all:
+        raise click.UsageError("nothing to change: give --weight, --serve or --serve-all")
+    changed = await context.intent.backends.set(
+        service,
+        port,
+        weight=UNSET if weight is None else weight,
+        ports=None if serve_all else tuple(map(parse_port, serve)) or UNSET,
+    )
+    row = _changed_backend(port, changed)
     return Result(row, [f"backend {port} of service {service} changed"], "port")
 
 
@@ -214,6 +243,7 @@ def _changed_backend(port: str, backend: Backend) -> ChangedBackend:
         "port_id": backend.port,
         "service_id": backend.service,
         "addresses": list(backend.ips),
+        "serve": own_ports(backend),
         "weight": backend.weight,
         "draining": backend.is_draining,
         "slots": list(backend.slots),
