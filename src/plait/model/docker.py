@@ -7,12 +7,26 @@ import msgspec
 
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Entity
+from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Entity, Port
 
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
+_SANDBOX = re.compile(r".*/netns/[0-9a-f]{12}")
 
 NO_REMOTE_NAMES, NO_DEFAULT_ROUTE = "finds no names of other hosts", "has no default route"
 """Faults of a container, as its agent reports them after its name. `plait why` looks for them."""
+
+
+def is_of_docker(port: Port) -> bool:
+    """Whether a port is in a network namespace of Docker's, or still waits for its container."""
+    if port.namespace is None:
+        return port.name == port.id and ATTACHED_DEVICE.fullmatch(port.device or "") is not None
+    return _SANDBOX.fullmatch(port.namespace) is not None
+
+
+def has_lasting_name(port: Port) -> bool:
+    """Whether a port has its lasting name: Docker's have a provisional one until they are inspected."""
+    is_provisional = port.name.startswith("docker-") or (port.name == port.id and port.device is not None)
+    return port.workload is not None or not is_provisional
 
 
 class DockerPool(msgspec.Struct, frozen=True, gc=False):

@@ -9,15 +9,20 @@ escaped (`wire/dns.py`), so each of its dots separates two labels, and it has no
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_network
+
+from msgspec.structs import replace
 
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.entities import LiveHost
 
 DOMAIN_RULES = "domain rules"
 """The ability of an agent to enforce `Rule.domain` and `Group.restrict_dns`."""
 ANY_NAME = "*"
+MAX_PUBLIC_ADDRESSES = 64
+"""In the record of one host, which all others read."""
 SOME_PUBLIC_ADDRESS = {4: "192.0.2.1", 6: "2001:db8::1"}
 """By IP version, an address that stands in for those of a name that was not resolved (RFC 5737, RFC 3849)."""
 
@@ -69,6 +74,13 @@ def is_public(address: str) -> bool:
     """Whether an address is a unicast address of the internet. Raises Invalid."""
     ip = after_nat64(address)
     return (ip.version == 4 or ip in _GLOBAL_V6) and not any(ip in prefix for prefix in _NOT_PUBLIC)
+
+
+def with_public_addresses(host: LiveHost, addresses: Iterable[str]) -> LiveHost:
+    """Return a host's record with the public ones of these addresses, after those that it has."""
+    found = {str(checks.ip(each)) for each in addresses if is_public(each)}
+    public = sorted(found.difference(host.vteps, host.public_addresses))
+    return replace(host, public_addresses=(*host.public_addresses, *public)[:MAX_PUBLIC_ADDRESSES])
 
 
 def _is_domain(text: str) -> bool:

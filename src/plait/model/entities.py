@@ -523,8 +523,9 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     answering its probes; `denies`: the hosts that report it as unreachable, although its agent runs
     (`reachability.py`). `budgets`: whether per-port rate limits apply to its ports' frames: "on", "off", or
     either with the reason why they don't apply to all. `addresses`: those at which clients reach its
-    published ports, if it has the host uplink. `is_unattended`, only in views: its lease has ended, and its
-    switch still forwards with its last flows (`agent/health/unattended.py`).
+    published ports, if it has the host uplink. `public_addresses`: those of its devices and of its NAT that
+    are not `vteps`, which no rule with a domain opens. `is_unattended`, only in views: its lease has ended,
+    and its switch still forwards with its last flows (`agent/health/unattended.py`).
     """
 
     kind: ClassVar[str] = "live host"
@@ -550,6 +551,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     denies: tuple[str, ...] = ()
     budgets: str = ""
     addresses: tuple[str, ...] = ()
+    public_addresses: tuple[str, ...] = ()
     is_unattended: bool = False
 
     @property

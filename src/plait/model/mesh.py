@@ -83,6 +83,11 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
         return bool(self.seen_at)
 
     @property
+    def outside_addresses(self) -> list[str]:
+        """The addresses of its endpoints, and that of its NAT."""
+        return [endpoint(each)[0] for each in (*self.endpoints, self.seen_at) if each]
+
+    @property
     def has_detours(self) -> bool:
         """Whether the host's agent can rotate its key, and follows other hosts' rotations without loss."""
         return bool(self.key_made_at)

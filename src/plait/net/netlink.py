@@ -27,6 +27,7 @@ _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTM_GETROUTE, _RTA_DST, _RTA_OIF, _RTA_METRICS, _RTAX_MTU, _AS_CONFIGURED = 26, 1, 4, 8, 2, 0x2000
 _SIOCGIFMTU = 0x8921
 _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES = 1, 7, 8, 11, 19  # RTNLGRP_*
+_V4_ADDRESSES, _V6_ADDRESSES = 5, 9
 
 
 def has_kernel_datapath() -> bool:
@@ -116,3 +117,8 @@ def route_mtu_bytes(address: str) -> int:
 def subscribe() -> socket.socket:
     """Return a socket that gets a notice when a link, a route or a rule changes. Raises OSError."""
     return join(socket.NETLINK_ROUTE, _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES)
+
+
+def subscribe_to_addresses() -> socket.socket:
+    """Return a socket that gets a notice when a device gains or loses an address. Raises OSError."""
+    return join(socket.NETLINK_ROUTE, _V4_ADDRESSES, _V6_ADDRESSES)

@@ -11,6 +11,7 @@ from tests.lab.observe.conftest import do
 from tests.support.flowwatch import FlowWatch
 from tests.support.internet import OTHER_PORT, connect, echoes, query, resolve, retransmits, upstream_of
 
+from plait.intent.cluster.host_states import host_states
 from plait.lab.outside import FAR_V6, GATEWAY_V4
 from plait.lab.waiting import wait_until
 
@@ -89,11 +90,32 @@ def test_known_addresses_outlive_the_agent_and_connections_outlive_the_ttl(world
 
 
 @pytest.mark.slow
+def test_an_address_is_closed_while_a_device_of_the_host_has_it(world: World) -> None:
+    end, host, name = world.member(world.group(RULE)), world.host, "v4-127.example.com"
+    address = resolve(end, name)
+    assert passing(end, address)
+
+    def reported() -> tuple[str, ...]:
+        (state,) = world.lab.frontend.run(lambda intent: host_states(intent.store))
+        return state.live.public_addresses
+
+    host.run("ip", "address", "add", address, "dev", "lo")
+    try:
+        wait_until(lambda: address in reported(), "the host reports the address")
+        wait_until(lambda: not passing(end, address), "the address is closed")
+        assert not passing(end, resolve(end, name))
+    finally:
+        host.run("ip", "address", "del", f"{address}/32", "dev", "lo")
+    wait_until(lambda: address not in reported(), "the host withdraws the address")
+    assert passing(end, resolve(end, name))
+
+
+@pytest.mark.slow
 def test_the_datapath_caches_a_drop_for_its_address_alone(world: World) -> None:
     end = world.member(world.group(RULE))
     world.host.switch.appctl("revalidator/purge")
     assert not passing(end, "192.0.2.200")
-    cached = world.host.switch.appctl("dpctl/dump-flows", "netdev@ovs-netdev").splitlines()
+    cached = world.host.switch.appctl("dpctl/dump-flows").splitlines()
     drops = "\n".join(each for each in cached if each.endswith("actions:drop"))
     assert re.search(r"dst=192\.0\.2\.200[,)]", drops), cached
 

@@ -2,9 +2,9 @@
 
 Rule 1: an address belongs to a security group and a domain. Only public addresses that are not Plait's count.
 Rule 2: an address expires a grace period after its TTL and its last connection. Where connections can't be
-listed (under a controller, in a stateless group), it stays as long as its rule.
+listed (under a controller, in a stateless group), each port that has resolved it counts as a connection.
 Rule 3: at a limit, the oldest unused addresses whose TTL has ended are removed. If there are none, the answer
-is refused. Addresses whose connections can't be listed count as unused, but only when no others are left.
+is refused.
 """
 
 import asyncio
@@ -22,18 +22,20 @@ from plait.features.dns.agent import Dns
 from plait.features.dns.resolver.answer_addresses import MAX_ADDRESSES
 from plait.features.dns.resolver.outside_answers import PATIENCE_S, OpenAddresses, OpenResult, RefusedName
 from plait.features.dns.resolver.upstream import MAX_TTL_S
+from plait.features.domains import bypass
 from plait.features.domains.connections import destinations
 from plait.features.domains.options import MIN_GRACE_S, DomainOptions
-from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress, OwnAddresses, own_addresses
+from plait.features.domains.own_addresses import OwnAddressFollower
+from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import DOMAIN_RULES, after_nat64, covering, is_public
+from plait.model.domains import DOMAIN_RULES, covering, is_public
 from plait.model.entities import LiveHost, Port
 from plait.model.policy import Action, Group, Rule
 from plait.model.slots import slots_of
+from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
 from plait.net.appctl import AppctlError
-from plait.net.netlink import all_addresses
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
 from plait.protocols.token_buckets import TokenBuckets
@@ -45,7 +47,6 @@ MAX_OF_HOST = 16384
 EVICTED_AT_ONCE = 512
 SWEEP_S = 60.0
 LOGGED_PER_S = 20
-_OWN_KINDS = frozenset({"host", "network", "subnet", "joined", "ports of group"})
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -61,9 +62,9 @@ class DomainRules(Part):
         self._engine, self._view, self._switch = driver.engine, driver.engine.view, driver.switch
         self._rundir = driver.rundir
         self._grace_s = driver.config.of(DomainOptions).domain_grace_s
-        self._own: dict[str, OwnAddresses] = {}
-        self._own_read_at = self._evicted_at = self._refused_at = -math.inf
-        self._local: frozenset[str] = frozenset()
+        self._own = OwnAddressFollower(driver, self._remove_own)
+        self.subparts = (self._own,)
+        self._evicted_at = self._refused_at = -math.inf
         self._confirmed, self._has_addresses = asyncio.Event(), asyncio.Event()
         self._evicting = asyncio.Lock()
         self._logs = TokenBuckets(LOGGED_PER_S, 1 / LOGGED_PER_S)
@@ -71,7 +72,7 @@ class DomainRules(Part):
         dns.hooks.open, dns.hooks.on_refused = self._open, self._log_refusal
         self._has_resolver = dns.has_resolver
         self._engine.on_dirty(self._on_dirty, endpoints=False)
-        self._report_missing_resolver()
+        self._report_unused_rules()
 
     def confirmed(self) -> None:
         self._confirmed.set()
@@ -86,15 +87,17 @@ class DomainRules(Part):
             await self._sweep(time.time())
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        if self._own and any(key.kind in _OWN_KINDS for key in dirty):
-            self._own.clear()
-        if not self._has_resolver:
-            self._report_missing_resolver()
+        if any(key.kind in bypass.KINDS for key in dirty):
+            self._report_unused_rules()
 
-    def _report_missing_resolver(self) -> None:
-        text = "rules with domains allow nothing without the resolver: turn on options dns and host_services"
-        is_missing = not self._has_resolver and self._view.sets("domain rules")
-        self._engine.faults.replace("domain rules", [self._engine.faults.problem(text)] if is_missing else ())
+    def _report_unused_rules(self) -> None:
+        """Report the rules that open nothing, because their ports' queries don't reach the resolver."""
+        groups, faults = list(self._view.sets("domain rules")), self._engine.faults
+        texts = list(bypass.problems(Lens(self._view), groups))
+        if groups and not self._has_resolver:
+            remedy = "turn on options dns and host_services"
+            texts = [f"rules with domains allow nothing without the resolver: {remedy}"]
+        faults.replace("domain rules", map(faults.problem, texts))
 
     def _log_refusal(self, refused: RefusedName) -> None:
         if (port := self._view.get(Port, refused.port)) is None:
@@ -109,7 +112,7 @@ class DomainRules(Part):
     async def _open(self, request: OpenAddresses) -> OpenResult | None:
         """Return when the switch allows the addresses of an answer; None if that takes too long."""
         rules = self._rules_for(request)
-        if not rules or not self._read_local():
+        if not rules or not self._own.are_known():
             return OpenResult(request.number, is_refused=True)
         until = math.ceil(time.time()) + min(request.ttl_s, MAX_TTL_S)
         if until + self._grace_s < time.time():
@@ -122,8 +125,8 @@ class DomainRules(Part):
         }
         if self._full_groups(records) and not await self._evict_for(records):
             return OpenResult(request.number, is_refused=True)
-        newer = [each for each in records if each.until > (self._known(each) or replace(each, until=0)).until]
-        if newer:
+        renewed = (self._renewed(each, request.port) for each in records)
+        if newer := [each for each in renewed if each != self._known(each)]:
             self._engine.change(Change(DomainAddress, each.id, each) for each in newer)
             self._has_addresses.set()
         owners = [Key(ADDRESS, each.address) for each in records]
@@ -148,20 +151,19 @@ class DomainRules(Part):
                 return False
         except Invalid:
             return False
-        return not self._is_own(group, address)
+        return not self._own.has(group, address)
 
-    def _read_local(self) -> bool:
-        """Read this host's addresses, once a second at most. Return False while they are unknown."""
-        if self._rundir is not None and time.monotonic() > self._own_read_at + 1:
-            with suppress(OSError):
-                self._local, self._own_read_at = all_addresses(), time.monotonic()
-        return self._rundir is None or self._own_read_at > -math.inf
+    def _remove_own(self, group: str) -> None:
+        """Remove a group's addresses that have become Plait's own."""
+        records = (e for e in self._view.members(OF_GROUP, group).values() if isinstance(e, DomainAddress))
+        self._remove([each for each in records if self._own.has(group, each.address)])
 
-    def _is_own(self, group: str, address: str) -> bool:
-        if group not in self._own:
-            self._own[group] = own_addresses(self._view, group)
-        reached = str(after_nat64(address))
-        return reached in self._local or self._own[group].has(reached)
+    def _renewed(self, record: DomainAddress, port: str) -> DomainAddress:
+        """Return the record that follows from the known one, and from an answer to a port."""
+        known = self._known(record) or record
+        members = () if self._can_list(record.group) else self._view.members("ports of group", record.group)
+        ports = frozenset(each for each in (*known.ports, port) if each in members)
+        return replace(known, until=max(known.until, record.until), ports=ports)
 
     def _known(self, record: DomainAddress) -> DomainAddress | None:
         return self._view.get(DomainAddress, record.id)
@@ -185,16 +187,14 @@ class DomainRules(Part):
                 old = sorted(
                     (each for each in of_full if each.until + MIN_GRACE_S < now), key=lambda each: each.until
                 )
-                unused = await self._unused(old, now)
-                self._remove([each for each in unused if self._can_expire(each)][:EVICTED_AT_ONCE])
-                if self._full_groups(records):
-                    self._remove([each for each in unused if not self._can_expire(each)][:EVICTED_AT_ONCE])
+                self._remove((await self._unused(old, now))[:EVICTED_AT_ONCE])
         if not self._full_groups(records):
             return True
         self._refused_at = time.monotonic()
         text = (
             f"DNS answers are refused, because rules with domains allow {MAX_OF_GROUP:,} addresses for a "
-            f"security group and {MAX_OF_HOST:,} for a host: allow large providers by their prefixes"
+            f"security group and {MAX_OF_HOST:,} for a host: allow large providers by their prefixes, or "
+            "restart the containers that have resolved so many"
         )
         self._engine.faults.set("domain addresses", text, is_warning=True)
         return False
@@ -202,29 +202,30 @@ class DomainRules(Part):
     # -- expiry
 
     async def _sweep(self, now: float) -> None:
-        """Remove expired addresses, and those that have become Plait's own."""
+        """Remove expired addresses."""
         if time.monotonic() > self._refused_at + SWEEP_S or not self._view.count(DomainAddress):
             self._engine.faults.clear("domain addresses")
-        self._read_local()
-        self._remove(
-            [each for each in self._view.all(DomainAddress) if self._is_own(each.group, each.address)]
-        )
         # Several sweeps look for connections, so that short ones keep an address, too.
         aging = [each for each in self._view.all(DomainAddress) if each.until + self._grace_s / 2 < now]
-        unused = await self._unused([each for each in aging if self._can_expire(each)], now)
+        unused = await self._unused(aging, now)
         self._remove([each for each in unused if each.until + self._grace_s < now])
 
-    def _can_expire(self, record: DomainAddress) -> bool:
-        group = self._view.get(Group, record.group)
-        if group is None or not self._view.ranks(record.address_set):
-            return True
-        return self._rundir is not None and group.stateful
+    def _can_list(self, id: str) -> bool:
+        """Whether the connections of a security group can be listed."""
+        group = self._view.get(Group, id)
+        return self._rundir is not None and (group is None or group.stateful)
+
+    def _is_held(self, record: DomainAddress) -> bool:
+        """Whether a port that has resolved an address is still here, and a rule still allows the address."""
+        members = self._view.members("ports of group", record.group)
+        return any(each in members for each in record.ports) and bool(self._view.ranks(record.address_set))
 
     async def _unused(self, records: Sequence[DomainAddress], now: float) -> list[DomainAddress]:
         """Renew the records that a connection uses, and return the others; none if that is not known."""
+        records = [each for each in records if not self._is_held(each)]
         if self._rundir is None or not records:
             self._engine.faults.clear("domain expiry")
-            return list(records)
+            return records
         zones = {group: self._zones(group) for group in {each.group for each in records}}
         here = self._view.get(LiveHost, self._view.host)
         is_userspace = here is not None and here.datapath == USERSPACE

@@ -23,12 +23,14 @@ class DomainAddress(msgspec.Struct, frozen=True, gc=False):
     """An address that a port of a security group (an id) has resolved for the domain of a rule.
 
     `until`: the end of its TTL, or the last sight of a connection to it, in seconds since 1970.
+    `ports`: the ids of the ports that have resolved it, where connections can't be listed.
     """
 
     group: str
     domain: str
     address: str
     until: int
+    ports: frozenset[str] = frozenset()
 
     @property
     def address_set(self) -> str:
@@ -58,7 +60,7 @@ def own_addresses(view: View, group: str) -> OwnAddresses:
     networks = {id for port in ports if isinstance(port, Port) for id in Lens(view).joined(port.network)}
     networks.update(each.id for each in view.all(Network) if each.physical is not None)
     ranges = [each for host in hosts if host.direct is not None for each in host.direct.ranges]
-    addresses = [address for host in hosts for address in (*host.vteps, *host.addresses)]
+    addresses = [one for host in hosts for one in (*host.vteps, *host.addresses, *host.public_addresses)]
     prefixes = [each.prefix for each in view.all(Subnet) if each.network in networks]
     return OwnAddresses(
         frozenset((*addresses, *(each.public for each in ranges))),

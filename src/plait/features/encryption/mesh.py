@@ -46,6 +46,7 @@ from plait.features.encryption.rotation import Detours, InstalledMesh, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
+from plait.model.domains import with_public_addresses
 from plait.model.entities import LiveHost
 from plait.model.mesh import MeshHost, endpoint
 from plait.net import links, netlink, nftables, wireguard
@@ -118,7 +119,7 @@ class Mesh(Part):
         return self._here.address
 
     def describe(self, here: LiveHost) -> LiveHost:
-        return self._vtep.describe(here, self.kind)
+        return with_public_addresses(self._vtep.describe(here, self.kind), self._here.outside_addresses)
 
     def fit_underlay(self, underlay: Underlay) -> Underlay:
         """Return the underlay with the mesh's MTU, which the switch's database follows a moment later."""
@@ -474,6 +475,7 @@ class Mesh(Part):
         if seen_at != self._here.seen_at:
             log.info("this host is behind a NAT" if seen_at else "no NAT is before this host", seen_at=seen)
             self._change(replace(self._here, seen_at=seen_at))
+            self._driver.appear_again()
 
 
 def _diversion(path: MeshPath) -> str:
