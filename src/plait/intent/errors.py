@@ -62,6 +62,10 @@ class Stale(IntentError):
     """The store changed under every attempt; trying again may well work."""
 
 
+class Unmet(IntentError):
+    """A compare that the caller has added to a change does not hold."""
+
+
 class NotUp(IntentError):
     """A port did not come up: its agent reported an error, or nothing in time."""
 

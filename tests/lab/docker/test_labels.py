@@ -141,6 +141,25 @@ def test_a_container_has_its_own_groups_from_its_start_and_is_never_closed(
     lab.frontend.run(lambda intent: intent.groups.delete("clients"))
 
 
+@pytest.mark.slow
+def test_a_container_has_the_group_that_names_it_from_its_start(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    """The first start finds the name by a failed commit, and the second by a read."""
+    web, h1 = network(hosts=("h1",)), engines["h1"]
+    group = lab.frontend.run(lambda intent: intent.groups.create("named", containers=("one", "two"))).id
+    before = lab.frontend.run(lambda intent: intent.store.snapshot(keys.HOSTS)).revision
+    for name, wanted in {"one": (group,), "two": (group,), "other": ()}.items():
+        start(h1, web, name)
+        wait_until(
+            lambda n=name: n in lab.host("h1").run(plait_command(), "port", "list", "-q"), "it has its name"
+        )
+        history = lab.frontend.run(partial(_history, name, before))
+        assert {each.groups for each in history if each.namespace is not None} == {wanted}
+    h1.docker("rm", "--force", "one", "two")
+    lab.frontend.run(lambda intent: intent.groups.delete("named"))
+
+
 async def _history(name: str, after: Revision, intent: Intent) -> list[Port]:
     """Return all versions of a port's record."""
     port = await intent.ports.get(name)

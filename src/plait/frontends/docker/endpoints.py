@@ -34,6 +34,7 @@ from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.net.links import Route
 from plait.store import keys
+from plait.store.api import Compare
 
 PREFIX = "docker/"
 """Prefix of the names of all of Docker's attachments."""
@@ -152,10 +153,12 @@ class DockerEndpoints:
             address_v6=chosen.get(6, ""),
         )
 
-    async def join(self, endpoint: str, namespace: str | None, groups: tuple[str, ...]) -> Attached:
+    async def join(
+        self, endpoint: str, namespace: str | None, groups: tuple[str, ...], *, only_if: Compare | None = None
+    ) -> Attached:
         """The endpoint as soon as it is up; `namespace` is its container's, `groups` (ids) filter it, too.
 
-        Raises NotFound, IntentError (NotUp), StoreError.
+        Raises NotFound, IntentError (NotUp; Unmet for `only_if`), StoreError.
         """
         key, id = self._key_of(endpoint), _short(endpoint)
         port = None if key is None else await self._existing_port(key)
@@ -169,7 +172,7 @@ class DockerEndpoints:
                 settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
                 if groups:
                     settings["groups"] = (*named_groups(port), *groups)
-                port = await self._site.intent(port.project).ports.set(port.id, **settings)
+                port = await self._site.intent(port.project).ports.set(port.id, only_if, **settings)
             return await self._attachments.finish(key, port)
         finally:
             self._begun.pop(key, None)

@@ -18,7 +18,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.part import Part
-from plait.frontends.attachments import Attachments
+from plait.frontends.attachments import Attached, Attachments
 from plait.frontends.docker import swarm
 from plait.frontends.docker.containers import ContainerFollower
 from plait.frontends.docker.endpoints import DockerEndpoints
@@ -58,7 +58,8 @@ from plait.frontends.engines.serving import wait_for_store
 from plait.frontends.http import serving
 from plait.frontends.publishing import is_routed_out, leads_out
 from plait.intent import IntentError
-from plait.intent.policy.workloads import GroupsByWorkload, groups_by_workload
+from plait.intent.errors import Unmet
+from plait.intent.policy.workloads import GroupsByWorkload, groups_by_workload, names_none
 from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
@@ -94,6 +95,8 @@ class DockerPlugin(Part):
         self._site = site
         self._engine = DockerEngine.of(site)
         self._starting = StartingContainers(self._engine)
+        self._naming_projects: set[str] = set()
+        """The projects in which a group named containers at the last start."""
         self.networks = DockerNetworks(site)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
@@ -238,12 +241,7 @@ class DockerPlugin(Part):
 
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
-        naming = await groups_by_workload(self._site.store, docker.project)
-        starting = await self._starting.candidates(
-            docker.id, request.sandbox_key, self.networks.names, naming
-        )
-        groups = await self._first_groups(docker, starting, naming)
-        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, groups)
+        attached, starting = await self._join_filtered(docker, request)
         gateways, routes = attached.config.gateways, attached.config.end.routes
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
@@ -268,6 +266,30 @@ class DockerPlugin(Part):
             # Docker would add a bridge of its own to every container whose network has no gateway.
             "DisableGatewayService": True,
         }
+
+    async def _join_filtered(
+        self, docker: DockerNetwork, request: EndpointRequest
+    ) -> tuple[Attached, list[ListedContainer] | None]:
+        """Return an endpoint that is up with its first groups, and the candidates for its container.
+
+        In most projects no group names containers. The port's commit compares that, which saves a read.
+        """
+        project, sandbox = docker.project, request.sandbox_key
+        is_named = project in self._naming_projects
+        naming = await groups_by_workload(self._site.store, project) if is_named else {}
+        if not naming:
+            self._naming_projects.discard(project)
+        starting = await self._starting.candidates(docker.id, sandbox, self.networks.names, naming)
+        groups = await self._first_groups(docker, starting, naming)
+        only_if = None if is_named else names_none(project)
+        try:
+            attached = await self.endpoints.join(
+                request.endpoint_id, sandbox or None, groups, only_if=only_if
+            )
+        except Unmet:
+            self._naming_projects.add(project)
+            return await self._join_filtered(docker, request)
+        return attached, starting
 
     async def _first_groups(
         self, docker: DockerNetwork, starting: list[ListedContainer] | None, naming: GroupsByWorkload

@@ -8,8 +8,8 @@ from typing import Unpack
 import msgspec
 
 from plait.intent.commit.allocation import AddressSearches
-from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
-from plait.intent.errors import IntentError, NotFound
+from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, subject
+from plait.intent.errors import IntentError, NotFound, Unmet
 from plait.intent.lookup import listing
 from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
 from plait.intent.lookup.network_view import load, touched
@@ -123,12 +123,14 @@ class Ports(NamedObjects[Port]):
         """Return the project's ports, or those of a network, a host or both; by name. Raises NotFound."""
         return await listing.ports(self.store, self.project, network=network, host=host)
 
-    async def set(self, ref: str, **settings: Unpack[PortSettings]) -> Port:
+    async def set(
+        self, ref: str, only_if: Compare | None = None, /, **settings: Unpack[PortSettings]
+    ) -> Port:
         """Change the given fields; another `host` is a move, and raises the port's sequence.
 
         `groups` are those that it is in from now on; its own, of pair policies, stays. With another `mac`
         change the addresses that follow from it. Raises NotFound (port, host, group), Taken (name, address,
-        MAC, device, address pair), Invalid.
+        MAC, device, address pair), Invalid, Unmet (`only_if`).
         """
         addresses, groups = settings.get("addresses"), settings.get("groups")
         address_pairs = settings.get("address_pairs")
@@ -143,10 +145,12 @@ class Ports(NamedObjects[Port]):
 
         async def make(failed: Failed) -> Plan[Port]:
             nonlocal last
+            if only_if is not None and subject(only_if) in failed:
+                raise Unmet(f"{subject(only_if)} has changed", "read it again")
             if last is not None:
                 await refuse_taken(self.store, last, failed)
             before, revision = await self._resolve(Port, ref)
-            compares: list[Compare] = []
+            compares: list[Compare] = [] if only_if is None else [only_if]
             after = msgspec.structs.replace(before, **changes)
             more_writes: list[Write] = []
             if groups is not None:

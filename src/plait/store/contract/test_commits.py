@@ -165,6 +165,7 @@ async def test_a_conflict_names_exactly_the_compares_that_failed(store: Driver, 
         KeyAt(root + "missing", ABSENT),
         PrefixUnchanged(root + "p/", b),
         PrefixUnchanged(root + "empty/", Revision(1)),
+        PrefixUnchanged(root + "empty/", ABSENT),
     )
     conflict = await store.commit([*holding, *failing], [Put(root + "never", b"")])
     assert isinstance(conflict, Conflict)
