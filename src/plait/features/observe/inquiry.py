@@ -28,6 +28,7 @@ from plait.intent.policy.labels import labels
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.docker import has_lasting_name
 from plait.model.entities import Network, Port
 from plait.model.observation import (
     LEASE_S,
@@ -54,6 +55,8 @@ from plait.store.reads import read_all
 
 PATIENCE_S = 8.0
 """The time that a host has to carry out a stage."""
+NAMING_S = 3.0
+"""The longest time that the samples of a new container wait for its name."""
 REPORTS_PER_S, SAMPLES_PER_S = 50, 500
 """Bounds for all hosts together: the store keeps each report in its history."""
 _KINDS: dict[str, Any] = {each.kind: each for each in (Port, Group, Network)}
@@ -284,7 +287,7 @@ async def _resolve(store: Reader, project: str, text: str) -> tuple[str, str]:
 class NameCache:
     """`ports` and `groups`: names by id. Each is read once, so it outlasts its port or group.
 
-    Ports of other projects have no name.
+    Ports of other projects have no name. The provisional name of a new container is read again.
     """
 
     def __init__(self, store: Reader, project: str) -> None:
@@ -292,6 +295,12 @@ class NameCache:
         self._project = project
         self.ports: dict[str, str | None] = {}
         self.groups: dict[str, str] = {}
+        self._provisional_since: dict[str | None, float] = {}
+
+    def awaits_name(self, sample: Sample) -> bool:
+        """Whether an end of a sample, whose names were read, is about to get the name of its container."""
+        since = (self._provisional_since.get(end.port) for end in (sample.source, sample.destination))
+        return any(each is not None and monotonic() < each + NAMING_S for each in since)
 
     async def read(self, samples: Sequence[Sample], causes: Iterable[Cause] = ()) -> None:
         """Read the names that these need. Raises StoreError."""
@@ -299,10 +308,14 @@ class NameCache:
         self.groups |= await labels(self._store, groups - self.groups.keys())
         if len(self.ports) > _REMEMBERED:
             self.ports.clear()
+            self._provisional_since.clear()
         ports = {end.port for each in samples for end in (each.source, each.destination) if end.port}
-        ports -= self.ports.keys()
+        ports = {id for id in ports if id not in self.ports or id in self._provisional_since}
         found = await read_all(self._store, [key for id in ports if (key := names.record_key(Port, id))])
         records = (decode(Port, item.value) for item in found.values())
-        self.ports |= dict.fromkeys(ports) | {
-            port.id: port.name for port in records if port.project == self._project
-        }
+        since = {id: self._provisional_since.pop(id, monotonic()) for id in ports}
+        self.ports |= dict.fromkeys(ports - self.ports.keys())
+        for port in (each for each in records if each.project == self._project):
+            self.ports[port.id] = port.name
+            if not has_lasting_name(port):
+                self._provisional_since[port.id] = since[port.id]

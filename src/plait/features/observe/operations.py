@@ -182,21 +182,25 @@ class Observer:
     async def finish(self) -> None:
         """Ask the hosts for their last reports, and pass them on."""
         await self._inquiry.reach(Stage.END)
-        await self.pass_on()
+        await self.pass_on(is_last=True)
 
-    async def pass_on(self) -> None:
-        """Give the output format the rows of all reports since the last call."""
+    async def pass_on(self, *, is_last: bool = False) -> None:
+        """Give the output format the rows of all reports, except those that wait for a container's name."""
         if (hosts := (self._inquiry.answering, self._inquiry.silent)) != self._hosts:
             self._hosts = hosts
             self._missed.update(self._inquiry.silent)
             self._form.add(self._hosts_row())
         samples, drops = self._inquiry.samples, self._inquiry.drops
         await self._names.read([sample for _, sample in samples], (cause for _, cause in drops))
+        waiting = []
         for host, sample in sorted(samples, key=lambda each: each[1].time):
+            if not is_last and self._names.awaits_name(sample):
+                waiting.append((host, sample))
+                continue
             self._shown += sample.packets if sample.verdict is Verdict.DROP else 0
             self._form.add(flow_row(host, sample, self._names))
-        samples.clear()  # Only now: Ctrl-C may come while the names are read.
-        if drops.total() != self._total:
+        samples[:] = waiting  # Only now: Ctrl-C may come while the names are read.
+        if drops.total() != self._total and not waiting:
             self._total = drops.total()
             self._form.add(self._drops_row())
 

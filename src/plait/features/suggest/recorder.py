@@ -17,6 +17,7 @@ from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Re
 from plait.intent import Intent
 from plait.model import domains
 from plait.model.codec import decode
+from plait.model.docker import has_lasting_name
 from plait.model.entities import Port
 from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
 from plait.model.policy import Direction, Group, Protocol
@@ -139,7 +140,7 @@ class Recorder:
         dropped = {_packet(each) for _, each in waiting if each.verdict is Verdict.DROP}
         for at, sample in waiting:
             ports = [self._ports.get(end.port or "") for end in (sample.source, sample.destination)]
-            is_named = all(each is None or _is_named(each) for each in ports)
+            is_named = all(each is None or has_lasting_name(each) for each in ports)
             # The receiver's verdict follows the sender's, unless the receiver is outside.
             is_final = (sample.cause.direction is Direction.INGRESS) == (ports[1] is not None)
             if sample.verdict is Verdict.DROP or (not ports[1] and _packet(sample) in dropped):
@@ -154,7 +155,7 @@ class Recorder:
     def _add_endpoints(self, part: Recording) -> None:
         groups, networks = self._groups, self._networks
         stateless = {each.id for each in groups if not each.stateful}
-        named = [each for each in self._ports.values() if _is_named(each)]
+        named = [each for each in self._ports.values() if has_lasting_name(each)]
         running = {node_of(each) for each in named if each.id not in self._deleted_at}
         ports = [each for each in named if each.id not in self._deleted_at or node_of(each) not in running]
         unclosable = {
@@ -169,12 +170,6 @@ class Recorder:
             Endpoint(each, network_of[at], at not in unclosable, at not in running)
             for at, each in members.items()
         ]
-
-
-def _is_named(port: Port) -> bool:
-    """Whether a port has its lasting name: Docker's have a provisional one until they are inspected."""
-    is_provisional = port.name.startswith("docker-") or (port.name == port.id and port.device is not None)
-    return port.workload is not None or not is_provisional
 
 
 def _packet(sample: Sample) -> object:

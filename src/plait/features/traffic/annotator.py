@@ -15,6 +15,8 @@ from plait.model.observation import Verdict
 MAX_AGE_S = 5.0
 REST_PER_READ_S = 20
 """The directory of a large project is not read all the time."""
+_MOST_MISSING = 1000
+"""Names of deleted ports that are remembered, so that their flows cause no further read."""
 
 
 class Annotator:
@@ -38,7 +40,8 @@ class Annotator:
         if began - self._read_at < max(self._rest_s, 0 if unknown else MAX_AGE_S):
             return False
         self.directory, self._remedies = await read_directory(self._intent), {}
-        self._missing = unknown - self.directory.ports.keys()
+        earlier = self._missing if len(self._missing) < _MOST_MISSING else ()
+        self._missing = unknown.union(earlier) - self.directory.ports.keys()
         self._read_at = time.monotonic()
         took_s = self._read_at - began
         self._rest_s = REST_PER_READ_S * took_s if took_s > 0.5 else 0

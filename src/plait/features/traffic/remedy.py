@@ -11,7 +11,7 @@ from typing import Any, TypedDict
 from msgspec.structs import replace
 
 from plait.features.observe.rows import FlowRow
-from plait.features.suggest.edges import INTERNET, Edge, SuggestedRule, allowing
+from plait.features.suggest.edges import INTERNET, Edge, Kind, SuggestedRule, allowing
 from plait.features.traffic.directory import Directory
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -119,11 +119,13 @@ def _change(
         if node.group and node.group not in existing:
             # Such a group only names its members, and filters nothing.
             groups[node.group] = {"isolated": True, "ingress": "allow"}
-            commands.append(
-                shlex.join(("plait", "group", "create", node.group, "--isolated", "--ingress=allow"))
-            )
+            create = "plait", "group", "create", node.group, "--isolated", "--ingress=allow"
+            if node.kind is Kind.CONTAINER:  # Its ports end with each restart.
+                groups[node.group]["containers"] = [node.name]
+                commands.append(shlex.join((*create, f"--container={node.name}")))
+                continue
             members = directory.members.get(node, [node.name])
-            commands.append(shlex.join(("plait", "group", "member", "add", node.group, *members)))
+            commands += map(shlex.join, (create, ("plait", "group", "member", "add", node.group, *members)))
             notes.append(
                 f"{node.name} has no security group of its own: add {node.group} to the groups of its ports "
                 "in the manifest, or to the label plait.groups of its containers."

@@ -9,8 +9,15 @@ import pytest
 import yaml
 from tests.support import scenery
 from tests.support.reports import Reporter
+from tests.unit.features.suggest.flows import flow
+from tests.unit.manifest.stores import project
 
+from plait.features.observe import inquiry
+from plait.features.observe.inquiry import NameCache
+from plait.features.traffic.annotator import Annotator
+from plait.intent import Intent, PortSpec
 from plait.store.open import open_store
+from plait.tasks import closed_after
 
 WORLD = """
 network create net --subnet 10.0.0.0/24
@@ -109,6 +116,43 @@ def test_the_yaml_of_a_remedy_allows_the_flow_as_a_part_of_the_manifest(plait, t
     (tmp_path / "net.json").write_text(json.dumps(manifest))
     assert plait("apply", "-f", str(tmp_path / "net.json")).code == 0
     assert passes(plait, "jail-1", "db-1", 22)
+
+
+@pytest.mark.parametrize("form", ["commands", "yaml"])
+def test_a_remedy_names_a_service_of_compose_so_that_it_outlasts_its_ports(plait, traffic, tmp_path, form):
+    async def start():
+        async with closed_after(open_store(plait.url)) as store:
+            await Intent(store).ports.create(PortSpec(network="net", name="api-1", workload="shop/api"))
+
+    asyncio.run(start())
+    remedy = remedy_of(traffic, "drop api-1 db-1 tcp 5432 ingress db")
+    (tmp_path / "net.yaml").write_text(remedy["yaml"])
+    for command in remedy["commands"] if form == "commands" else [f"plait apply -f {tmp_path}/net.yaml"]:
+        assert plait(*shlex.split(command)[1:]).code == 0
+    assert passes(plait, "api-1", "db-1", 5432)
+    assert plait("group", "show", "shop-api", "-o", "json").json["containers"] == ["shop/api"]
+
+
+async def test_the_first_flow_of_a_container_waits_for_its_name_for_a_while(monkeypatch):
+    intent = await project({"networks": {"net": {"subnets": ["10.0.0.0/24"]}}})
+    port = await intent.ports.create(PortSpec(network="net", name="docker-0123456789ab"))
+    sample = (await Reporter(intent.store, "default").read()).sample(
+        f"allow {port.name} 192.0.2.1 tcp 80 no_group"
+    )
+    await (names := NameCache(intent.store, "default")).read([sample])
+    for patience_s, waits in ((0, False), (600, True)):
+        monkeypatch.setattr(inquiry, "NAMING_S", patience_s)
+        assert names.awaits_name(sample) == waits
+    await intent.ports.set(port.id, name="shop-web-1", workload="shop/web")
+    await names.read([sample])
+    assert (names.awaits_name(sample), names.ports[port.id]) == (False, "shop-web-1")
+
+
+async def test_each_deleted_port_causes_one_read_of_the_directory(monkeypatch):
+    monkeypatch.setattr("plait.features.traffic.annotator.MAX_AGE_S", 600)
+    annotator = Annotator(await project())
+    reads = [await annotator.refresh([flow(name, "192.0.2.1", 80)]) for name in "abab"]
+    assert reads == [True, True, False, False]
 
 
 def test_a_refused_name_gets_a_rule_by_name_unless_it_is_a_wildcard(plait, traffic):
