@@ -199,7 +199,7 @@ class Driver:
             engine, store, self.planes.plane, self._database.problem, self.intent.is_group_complete
         )
         self.parts.add(
-            BarrierReport(engine, self.switch, self.rundir, on_confirmed=self.presence.confirm),
+            BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             HostFailures(engine, store),
             SnatAddresses(engine, store, physicals={each.physical for each in config.bridge_mappings}),
             self.reporting,

@@ -146,6 +146,9 @@ class Part:
     def serving(self, state: str) -> None:
         """Note that the switch has all flows that it accepts; `state` is "ok", or names the refused ones."""
 
+    async def catch_up(self) -> None:
+        """Return when its work besides flows follows the view, because a barrier is to be confirmed."""
+
     def cache_flushed(self) -> None:
         """Note that the switch has no cached flow that is older than the last change."""
 

@@ -44,7 +44,9 @@ class _Apply(OperationCommand):
                 session, files, prune=values["prune"], lists=values["prune_lists"]
             )
         asks = session.can_ask and not values["yes"]
-        session.send(manifests.applied(_applied(session, application, force=values["force"], asks=asks)))
+        wait_s = values["timeout_s"] if values["wait"] else None
+        report = _applied(session, application, force=values["force"], asks=asks, wait_s=wait_s)
+        session.send(manifests.applied(report))
         return 0
 
     def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
@@ -93,7 +95,12 @@ def schema(session: Session) -> None:
 
 
 def _applied(
-    session: Session, application: Callable[[Intent], Applier], *, force: bool, asks: bool
+    session: Session,
+    application: Callable[[Intent], Applier],
+    *,
+    force: bool,
+    asks: bool,
+    wait_s: float | None,
 ) -> Report:
     """Apply the files. If it `asks`, every destructive change that is made was approved."""
     approved: set[ObjectKey] | None = set() if asks else None
@@ -104,7 +111,7 @@ def _applied(
                 try:
                     return session.run(
                         lambda intent: application(intent).apply(
-                            force=force, approved=approved, count=progress.count
+                            force=force, approved=approved, count=progress.count, wait_s=wait_s
                         )
                     )
                 except Unapproved as unapproved:

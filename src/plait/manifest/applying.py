@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale
-from plait.intent.policy.barriers import confirming_hosts, wait_for_members
+from plait.intent.policy.barriers import confirming_hosts, not_confirmed, wait_all_in_force, wait_for_members
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
 from plait.manifest.kinds.project import StoredProject
@@ -36,7 +36,7 @@ from plait.manifest.plan.verdicts import ProjectJudge
 from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
-from plait.model.entities import MAX_VNI
+from plait.model.entities import MAX_VNI, Port
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store
 from plait.store.memory import MemoryStore
@@ -125,17 +125,20 @@ class Applier:
         force: bool = False,
         approved: Container[ObjectKey] | None = None,
         count: Callable[[int, int], None] = lambda made, planned: None,
+        wait_s: float | None = None,
     ) -> Report:
         """Make the project as the files describe it; with `force` even if that disturbs a connection.
 
         `approved`: the only objects whose changes may be destructive; for others it raises Unapproved.
         `count` receives the numbers of the made and planned commits, before and after each commit.
+        `wait_s`: how long it waits until hosts obey the project's groups; then it raises NotConfirmed.
         """
         first: Report | None = None
         for _ in range(ATTEMPTS):
             if first is None or not first["commits"]:
                 plan = await self.plan()
                 plan.refuse_unexpected()
+                before = plan.before
             else:
                 plan = await self._changes()
             if not force:
@@ -148,6 +151,8 @@ class Applier:
             if done < len(plan.commits):
                 continue
             if plan.pause is None:
+                if wait_s is not None:
+                    await self._wait_in_force(before, wait_s)
                 return first
             first["unconfirmed"] = sorted({*first["unconfirmed"], *await self._wait(plan.pause)})
         raise Stale(
@@ -223,6 +228,20 @@ class Applier:
         return await wait_for_members(
             self.intent.store, self.intent.project, groups=pause.groups, ports=pause.ports, timeout_s=PAUSE_S
         )
+
+    async def _wait_in_force(self, before: Entities, timeout_s: float) -> None:
+        """Wait for the ports that have changed groups since `before`, and then for all groups with members.
+
+        Unchanged groups count, so that a repeated command waits for the changes of an interrupted one.
+        """
+        store, project = self.intent.store, self.intent.project
+        now = await Entities.read(store, project)
+        former, present = (StoredProject(each).objects for each in (before, now))
+        groups, ports = Regrouping(former, present, await confirming_hosts(store)).pause_at(now)
+        if late := await wait_for_members(store, project, groups=groups, ports=ports, timeout_s=timeout_s):
+            raise not_confirmed(late, timeout_s)
+        used = {id for port in now.own(Port) if port.host is not None for id in port.groups}
+        await wait_all_in_force(store, project, sorted(used), timeout_s=timeout_s)
 
     async def _until_pause(
         self, snapshot: Snapshot, project: StoredProject, wanted: DesiredState

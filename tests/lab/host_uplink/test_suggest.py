@@ -147,12 +147,8 @@ def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab: Lab, tmp_
         assert f"domain: {API}" in rules.read_text()
         assert "missed: host h1 did not report" in rules.read_text()
         assert "0 of 5 kinds" in plait(h1, "diff", "-f", str(rules), "--traffic", str(traffic), status=3)
-        plait(h1, "apply", "-f", str(rules))
-        # `apply` does not wait until the hosts have its last commit.
-        wait_until(
-            lambda: not shop.passing([(each, "far", 79, None) for each in NAMES], MOMENT_S), "h1 filters"
-        )
-        wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
+        plait(h1, "apply", "-f", str(rules), "--wait")
         shop.check_rules()
+        wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
     with ExitStack() as stack:
         up(stack, "--force-recreate").check_rules()

@@ -5,6 +5,7 @@
 Rule 1: a barrier is confirmed only when no packet can pass by earlier flows, be it by the switch's cache or
 by the fast path.
 Rule 2: a barrier counts only once the view has the memberships that it awaits, which come by announcements.
+Rule 3: other parts catch up first, because the resolver enforces rules, too.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from collections.abc import Callable
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Turn
+from plait.agent.part import Part, Parts, Turn
 from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import Group
@@ -37,12 +38,14 @@ class BarrierReport(Part):
     def __init__(
         self,
         engine: Engine,
+        parts: Parts,
         switch: SwitchLink,
         rundir: str | None,
         *,
         on_confirmed: Callable[[Barriers], None],
     ) -> None:
         self._engine = engine
+        self._parts = parts
         self._rundir = rundir
         self._switch = switch
         self._on_confirmed = on_confirmed
@@ -70,6 +73,8 @@ class BarrierReport(Part):
             if self._wanted == self._confirmed or not self._has_all_flows():
                 continue
             reached = dict(self._wanted)
+            for part in self._parts.overriding(Part.catch_up):
+                await part.catch_up()
             try:
                 await self._revalidated()
             except (AppctlError, Unreachable) as error:

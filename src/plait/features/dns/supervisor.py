@@ -83,6 +83,8 @@ class ResolverSupervisor(Part):
         self._hooks = hooks or NameHooks()
         self._hooks.on_watch = self._wake.set
         self._entries = EntryFeed(engine, self._wake.set)
+        self._writer: asyncio.StreamWriter | None = None
+        """The connection to a resolver that has got all entries."""
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
         self._engine.components.set(COMPONENT, STARTING)
@@ -103,8 +105,14 @@ class ResolverSupervisor(Part):
                     log.warning("resolver is lost, looking for another", reason=str(error))
                     self._engine.components.set(COMPONENT, f"no resolver: {error}")
                 finally:
+                    self._writer = None
                     writer.transport.abort()
             self._launcher.reap()
+
+    async def catch_up(self) -> None:
+        if self._writer is not None:
+            with suppress(OSError):  # `_receive` notices it, too.
+                await self._send_stale(self._writer)
 
     # -- a resolver
 
@@ -138,6 +146,7 @@ class ResolverSupervisor(Part):
             writer.write(encode(portion))
             await writer.drain()
         retry.succeeded()
+        self._writer = writer
         self._engine.components.set(COMPONENT, "ok")
         await until_one_ends(
             self._send_changes(writer, hello), self._receive(reader, decoder), self._answer_all(writer)

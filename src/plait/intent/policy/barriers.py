@@ -9,7 +9,7 @@ members.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 
 import msgspec
@@ -27,6 +27,7 @@ from plait.store.reads import portions, read_objects
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
+_CHANGES = "the changes"
 
 
 async def wait_in_force(store: Store, project: str, ref: str, *, timeout_s: float) -> None:
@@ -35,14 +36,30 @@ async def wait_in_force(store: Store, project: str, ref: str, *, timeout_s: floa
     Hosts without an agent are awaited, too, because their switches go on forwarding.
     """
     group = await _raise_barrier(store, project, ref)
-    awaited = await _hosts_of(store, group)
-    stored = f"the rules of security group {group.name!r} are stored, but"
-    if older := await _with_older_agents(store, awaited):
-        problem = f"{stored} the agent of {some('host', older)} can't confirm them yet"
+    await _wait_for_all_hosts(store, [group], f"the rules of security group {group.name!r}", timeout_s)
+
+
+async def wait_all_in_force(store: Store, project: str, refs: Sequence[str], *, timeout_s: float) -> None:
+    """As `wait_in_force`, for those of several groups that still exist. Raises NotConfirmed."""
+    await _wait_for_all_hosts(store, await _raise_barriers(store, project, refs, ()), _CHANGES, timeout_s)
+
+
+def not_confirmed(late: Collection[str], timeout_s: float, what: str = _CHANGES) -> NotConfirmed:
+    """Return the error for hosts that did not confirm in time."""
+    problem = f"{what} are stored, but {some('host', sorted(late))} did not confirm them in {timeout_s:g} s"
+    return NotConfirmed(problem, "'plait status' shows what is wrong there")
+
+
+async def _wait_for_all_hosts(store: Store, groups: Sequence[Group], what: str, timeout_s: float) -> None:
+    awaited: dict[str, list[Group]] = {}
+    for group in groups:
+        for host in await _hosts_of(store, group):
+            awaited.setdefault(host, []).append(group)
+    if older := await _with_older_agents(store, set(awaited)):
+        problem = f"{what} are stored, but the agent of {some('host', older)} can't confirm them yet"
         raise NotConfirmed(problem, "upgrade it, or leave out --wait")
-    if late := await _late_hosts(store, {host: [group] for host in awaited}, timeout_s):
-        problem = f"{stored} {some('host', sorted(late))} did not confirm them in {timeout_s:g} s"
-        raise NotConfirmed(problem, "'plait status' shows what is wrong there")
+    if late := await _late_hosts(store, awaited, timeout_s):
+        raise not_confirmed(late, timeout_s, what)
 
 
 async def wait_for_members(

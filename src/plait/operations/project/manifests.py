@@ -13,7 +13,7 @@ import click
 from plait.features.suggest.parameters import RecordingFile
 from plait.input_file import decoded
 from plait.intent import Intent
-from plait.intent.errors import counted
+from plait.intent.errors import NotConfirmed, counted
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.kinds.project import StoredProject
@@ -21,7 +21,7 @@ from plait.manifest.plan.changes import Change, Kept, Report, key_of
 from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
 from plait.manifest.text import reading, writing
 from plait.manifest.text.nodes import Position
-from plait.operations.operation import Context, Decorated, operation
+from plait.operations.operation import Context, Decorated, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
 from plait.operations.yaml_text import to_yaml
@@ -117,6 +117,7 @@ prune_lists_option = click.option(
     help="Apply even if ports on hosts lose addresses, or other connections are opened or cut for a moment.",
 )
 @click.option("-y", "--yes", is_flag=True, help="Delete objects and remove addresses without asking.")
+@partial(wait_options, until="the project's security groups are in force on all hosts of their members")
 async def apply(
     context: Context,
     *,
@@ -127,6 +128,8 @@ async def apply(
     dry_run: bool,
     force: bool,
     yes: bool,
+    wait: bool,
+    timeout_s: float,
 ) -> Result[Report]:
     """Make the project match YAML or JSON files.
 
@@ -136,7 +139,8 @@ async def apply(
     application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
     if not dry_run:
         with CommitProgress(context) as progress:
-            return applied(await application(context.intent).apply(force=force, count=progress.count))
+            applier, wait_s = application(context.intent), timeout_s if wait else None
+            return applied(await applier.apply(force=force, count=progress.count, wait_s=wait_s))
     plan = await application(_planning(context)).plan()
     plan.refuse_unexpected()
     if not force:
@@ -253,7 +257,11 @@ class CommitProgress:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if isinstance(error, Exception) and not isinstance(error, click.Abort) and self._has_written:
+        if (
+            isinstance(error, Exception)
+            and not isinstance(error, click.Abort | NotConfirmed)
+            and self._has_written
+        ):
             self._context.remark(self.text)
 
 
