@@ -4,7 +4,8 @@ A shell starts background work with SIGINT ignored, and nohup(1) with SIGHUP ign
 """
 
 import signal
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 R = TypeVar("R")
@@ -26,6 +27,35 @@ def leave() -> None:
             signal.signal(number, signal.SIG_DFL)
 
 
+@contextmanager
+def deferred() -> Iterator[Callable[[], bool]]:
+    """Raise the first KeyboardInterrupt only after the block. Yields a test of whether one waits."""
+    taken, is_interrupted = _raising(), False
+
+    def restore() -> None:
+        for number in taken:
+            signal.signal(number, signal.default_int_handler)
+
+    def note(*_: object) -> None:
+        nonlocal is_interrupted
+        is_interrupted = True
+        restore()
+
+    for number in taken:
+        signal.signal(number, note)
+    try:
+        yield lambda: is_interrupted
+    finally:
+        restore()
+        if is_interrupted:
+            raise KeyboardInterrupt
+
+
+def _raising() -> list[signal.Signals]:
+    """Return the signals that raise KeyboardInterrupt."""
+    return [each for each in (signal.SIGINT, *_ENDS) if signal.getsignal(each) is signal.default_int_handler]
+
+
 def run(work: Coroutine[Any, Any, R]) -> R:
     """`asyncio.run` that cancels `work` by any of these signals, and by SIGINT between two steps of the loop.
 
@@ -34,9 +64,7 @@ def run(work: Coroutine[Any, Any, R]) -> R:
     """
     import asyncio
 
-    taken = [
-        number for number in (signal.SIGINT, *_ENDS) if signal.getsignal(number) is signal.default_int_handler
-    ]
+    taken = _raising()
 
     async def until_interrupted() -> R:
         task, loop = asyncio.current_task(), asyncio.get_running_loop()

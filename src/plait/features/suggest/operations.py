@@ -1,8 +1,9 @@
 """`plait suggest`. The operation streams parts of a recording; the command merges them and keeps the file."""
 
+import json
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -12,9 +13,11 @@ import msgspec
 
 from plait.api.protocol import Output
 from plait.api.resource import ApiExtension, P, Resource
+from plait.cli import interrupts
 from plait.cli.commands import OperationCommand
 from plait.cli.session import Session
 from plait.features.suggest.parameters import RecordingFile
+from plait.intent import Intent
 from plait.intent.errors import IntentError
 from plait.net.files import replace_file
 from plait.operations.operation import Context, operation
@@ -26,7 +29,11 @@ if TYPE_CHECKING:
     from plait.features.suggest.recording import Recording
 
 LONGEST_S, RETRY_S = 60.0, 2.0
+LAST_PARTS = 3
+"""The parts that a server has to send after Ctrl-C, until they have all earlier connections."""
 Watch = Callable[[float, Callable[["Recording"], None]], object]
+PortNetworks = Callable[[str], Mapping[str, str]]
+"""Returns the networks of a project's ports, by the ports' names."""
 
 
 @operation(
@@ -50,7 +57,7 @@ async def suggestions(
 
     Without --for it watches until Ctrl-C, unless it has only --traffic. Dropped packets get no rules.
     """
-    from plait.features.suggest.recording import merged
+    from plait.features.suggest.recording import has_ports, merged, with_present_ports
 
     if record is not None or (follows and traffic):
         raise click.UsageError("--follow and the API keep no recording: leave out --record and --traffic")
@@ -70,7 +77,16 @@ async def suggestions(
     parts = list(traffic)
     if duration_s:
         await _watch(context, duration_s, parts.append)
-    return _result(merged(parts))
+    if has_ports(whole := merged(parts)) and not duration_s and whole.project == context.project:
+        whole = with_present_ports(whole, await _port_networks(context, whole.project))
+    return _result(whole)
+
+
+async def _port_networks(context: Context, project: str) -> dict[str, str]:
+    context.refuse_missing_store()
+    intent = Intent(context.store, project=project)
+    names = {each.id: each.name for each in await intent.networks.list()}
+    return {each.name: names[each.network] for each in await intent.ports.list() if each.network in names}
 
 
 async def _watch(context: Context, lasts_s: float, send: Callable[["Recording"], None]) -> None:
@@ -95,28 +111,48 @@ class _Suggest(OperationCommand):
         if values["follows"]:
             return super().perform(session, values)
         return _suggest(
-            session, values, lambda lasts_s, send: session.run(lambda _: _watch(session, lasts_s, send))
+            session,
+            values,
+            lambda lasts_s, send: session.run(lambda _: _watch(session, lasts_s, send)),
+            lambda project: session.run(lambda _: _port_networks(session, project)),
         )
 
     def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
         from plait.features.suggest.recording import decoded
 
         def watch(lasts_s: float, send: Callable[["Recording"], None]) -> None:
+            awaited = LAST_PARTS
+
             def take(output: Output) -> None:
+                nonlocal awaited
                 if not output.is_error and output.data.strip() != b"{}":
                     send(decoded(output.data, "the server's answer"))
+                    if is_interrupted():
+                        if awaited == LAST_PARTS:
+                            ctx.obj.remark("waiting for the last connections; another Ctrl-C ends at once")
+                        if not (awaited := awaited - 1):
+                            raise KeyboardInterrupt
 
             limit = [f"--for={lasts_s:.3f}"] if math.isfinite(lasts_s) else []
-            if call(["suggest", "--follow", "--output=json", *limit], take) or not limit:
-                raise click.ClickException("the server has ended the watch: repeat the command")
+            with interrupts.deferred() as is_interrupted:
+                if call(["suggest", "--follow", "--output=json", *limit], take) or not limit:
+                    raise click.ClickException("the server has ended the watch: repeat the command")
+
+        def port_networks(project: str) -> dict[str, str]:
+            printed: list[Output] = []
+            call(["port", "list", "--output=json", f"--project={project}"], printed.append)
+            rows = json.loads(b"".join(each.data for each in printed if not each.is_error))
+            return {each["name"]: each["network"] for each in rows}
 
         if ctx.params["follows"]:
             return call()
         ctx.obj.files.named.clear()  # The recordings stay on this machine.
-        return _suggest(ctx.obj, ctx.params, watch)
+        return _suggest(ctx.obj, ctx.params, watch, port_networks)
 
 
-def _suggest(session: Session, values: dict[str, Any], watch: Watch) -> int:
+def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networks: PortNetworks) -> int:
+    from plait.features.suggest.recording import has_ports, with_present_ports
+
     if session.form == "name":
         raise click.UsageError("rules are a file: choose -o table, json or yaml")
     kept, lasts_s = _KeptRecording(values["record"], values["traffic"]), values["duration_s"]
@@ -148,7 +184,13 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch) -> int:
     if kept.recording is None:
         raise click.UsageError("nothing was recorded: give a longer --for, or --traffic")
     kept.recording.lost_s += max(0, time.time() - watched_until) if is_failing else 0
-    result = _result(kept.add())
+    whole = kept.add()
+    if has_ports(whole) and not watched_until:
+        try:
+            whole = with_present_ports(whole, port_networks(whole.project))
+        except (StoreError, IntentError, click.ClickException) as error:
+            session.remark(f"warning: the rules may name ports that were deleted since: {error}")
+    result = _result(whole)
     session.send(result)
     for note in result.value["x-notes"]:
         session.remark(note)

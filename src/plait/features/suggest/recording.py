@@ -5,7 +5,7 @@ Rule 2: a connection that does not fit is counted as missed.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Annotated, Literal
 
@@ -118,6 +118,8 @@ def merged(recordings: Iterable[Recording]) -> Recording:
     whole.endpoints = _endpoints(parts)
     missed[_NO_ROOM] = max(missed[_NO_ROOM], len(whole.endpoints) - MAX_ENDPOINTS)
     del whole.endpoints[MAX_ENDPOINTS:]
+    needed = {*parts[-1].groups, *(name for each in whole.endpoints for name in each.member.groups)}
+    whole.groups = {name: each for name, each in whole.groups.items() if name in needed}
     known, sizes = {each.member.node for each in whole.endpoints}, Counter[Node]()
     for each in _joined(_generalised(_joined(each for part in parts for each in part.connections))):
         inside = [end for end in (each.edge.source, each.edge.destination) if not end.is_outside]
@@ -132,16 +134,37 @@ def merged(recordings: Iterable[Recording]) -> Recording:
 
 
 def _endpoints(parts: Sequence[Recording]) -> list[Endpoint]:
-    """Return the latest states. A container may return, but a deleted port stays only for its connections."""
+    """Return the latest states. A deleted port stays only for its connections.
+
+    A container may return, so it stays while there is room for those that run or have connections.
+    """
     found = {each.member.node: replace(each, is_gone=True) for part in parts for each in part.endpoints}
     found |= {each.member.node: each for each in parts[-1].endpoints}
     edges = (each.edge for part in parts for each in part.connections)
     used = {end for each in edges for end in (each.source, each.destination)}
-    return [
-        each
-        for node, each in found.items()
-        if not each.is_gone or node.kind is Kind.CONTAINER or node in used
-    ]
+    idle = [node for node, each in found.items() if each.is_gone and node not in used]
+    excess = len(found) - MAX_ENDPOINTS
+    for number, node in enumerate(sorted(idle, key=lambda each: each.kind is Kind.CONTAINER)):
+        if node.kind is Kind.PORT or number < excess:
+            del found[node]
+    return list(found.values())
+
+
+def has_ports(recording: Recording) -> bool:
+    """Whether its rules would name ports, which may have been deleted since."""
+    return any(each.member.node.kind is Kind.PORT and not each.is_gone for each in recording.endpoints)
+
+
+def with_present_ports(recording: Recording, networks: Mapping[str, str]) -> Recording:
+    """Return a recording whose ports are as they are now. `networks`: by the names of all ports."""
+
+    def present(endpoint: Endpoint) -> Endpoint:
+        if endpoint.member.node.kind is not Kind.PORT:
+            return endpoint
+        network = networks.get(endpoint.member.node.name)
+        return replace(endpoint, is_gone=True) if network is None else replace(endpoint, network=network)
+
+    return merged([replace(recording, endpoints=list(map(present, recording.endpoints)))])
 
 
 def _joined(connections: Iterable[Connection]) -> list[Connection]:

@@ -1,8 +1,10 @@
 """A recording becomes rules that pass it and nothing else; expectations and replays judge them."""
 
+import msgspec
 import pytest
 from tests.unit.manifest.stores import apply, project, revision
 
+from plait.features.suggest import recording as limits
 from plait.features.suggest.edges import Edge, Kind, Member, Node
 from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording, merged
 from plait.features.suggest.replay import replay
@@ -100,6 +102,35 @@ def test_a_deleted_port_is_not_created_again_and_a_stopped_container_is_closed()
     document = Suggestion(merged([last, first])).document
     assert list(document["ports"]) == ["staying"]
     assert list(document["groups"]) == ["shop-db", "shop-visitor", "shop-web", "staying", "used"]
+
+
+def test_rules_from_an_earlier_recording_name_ports_as_they_are_now(plait, tmp_path) -> None:
+    gone, moved = (Node(Kind.PORT, each) for each in ("gone", "moved"))
+    earlier = recording(seen(gone, moved, 80))
+    earlier.endpoints += (Endpoint(Member(node=each), "old") for each in (gone, moved))
+    (traffic := tmp_path / "old.traffic").write_bytes(msgspec.json.encode(earlier))
+    offline = plait("suggest", "--traffic", str(traffic), "--store", f"sqlite://{tmp_path}/none.db")
+    assert (offline.code, "may name ports that were deleted since" in offline.err) == (0, True)
+    plait.ok("network", "create", "new", "--subnet", "10.0.0.0/24")
+    plait.ok("port", "create", "moved", "--network", "new")
+    (rules := tmp_path / "rules.yaml").write_text(plait("suggest", "--traffic", str(traffic)).out)
+    assert "# port gone was deleted" in rules.read_text()
+    plait.ok("apply", "-f", str(rules))
+    (port,) = plait.ok("port", "list", "-o", "json").json
+    assert (port["name"], port["network"], port["groups"]) == ("moved", "new", ["moved"])
+
+
+def test_days_of_short_lived_containers_and_groups_displace_no_service(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "MAX_ENDPOINTS", 10)
+    whole, late = SHOP, Node(Kind.CONTAINER, "shop/late")
+    for hour in range(1, 73):
+        job = Node(Kind.CONTAINER, f"job-{hour}") if hour < 72 else late
+        part = recording(seen(WEB, DB, 5432), *[seen(late, DB, 5432)] * (job == late))
+        part.endpoints.append(Endpoint(Member(node=job, groups=(f"of-{hour}",)), "net"))
+        part.groups, part.ended, part.watched_s = {f"of-{hour}": ()}, 3600 * hour, 3600
+        whole = merged([whole, part])
+    assert (len(whole.endpoints), len(whole.groups), len(whole.connections)) == (10, 7, 4)
+    assert (whole.missed, "for 3d," in Suggestion(whole).notes()[0]) == ({}, True)
 
 
 def test_a_container_with_a_label_of_domains_gets_a_closed_group() -> None:
