@@ -17,7 +17,7 @@ vSwitch's own datapath does that 6 times at most (`flows/trace.py`, rule 6).
 
 If the first fragment was denied, the others expire after a while. Open vSwitch's userspace datapath then
 appends them to the next packet that passes a tracker, from any sender. So every packet that leaves a tracker
-enters a table, which drops expired fragments (docs/design/open-vswitch.md).
+enters a table, which drops expired fragments.
 
 A port's ingress and egress, as its security groups require. Unknown means drop: a filtered port whose
 policy is not whole yet, or has no number, passes no packet.

@@ -9,6 +9,9 @@ as one. Nothing renews a host's certificate, so it lasts as long as the CA, and 
 
 Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` creates the
 host's key, because Open vSwitch can't request a certificate.
+
+Hosts without an agent could not renew the cluster's 90-day certificates. The store has the fingerprint of
+each host's certificate, which revokes it without a revocation list.
 """
 
 import ssl

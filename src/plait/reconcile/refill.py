@@ -11,6 +11,8 @@ Rule 2: the scaffold is not desired, so it is removed like any other such flow: 
 
 Counters could name the flows in use, too, but would have to be read all the time. New ports, and ARP for the
 host's services or for a physical network, wait for the last flow.
+
+On a large host, nine in ten flows only lead to remote endpoints.
 """
 
 from plait.apps.assignment import DISCOVERY_BYTES

@@ -8,6 +8,9 @@ down leaves at once.
 A name belongs to one agent. The store shows that it is taken: by a live record with another underlay address,
 and a health record, which only a running agent has. A second agent with the name logs this, waits, and writes
 nothing.
+
+If the newer agent won, the two would take the name from each other for ever. At SIGTERM the agent puts the
+host's record under a lease of `stopped_ttl_s`.
 """
 
 import asyncio

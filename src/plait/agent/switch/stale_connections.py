@@ -1,4 +1,8 @@
-"""Flush the connections of removed translations, and those to dead or removed backends."""
+"""Flush the connections of removed translations, and those to dead or removed backends.
+
+Translations are flushed after their flows are gone, and one by one, because flushing the port's zone would
+break its other connections.
+"""
 
 import asyncio
 

@@ -2,6 +2,9 @@
 
 It connects to the same controllers as the host's Open vSwitch, with the same certificate. The controller that
 drives the host announces itself, and gets Docker's calls from then on.
+
+The relay has no access to the store. If it ran the frontend itself, each such host would hold a member's
+rights.
 """
 
 import asyncio

@@ -13,6 +13,8 @@ Connections with numbers: their first packets, the messages to other hosts, and 
                                                    +--> messages and packets, once these are in force
 
 Messages travel as packets of the switch, so the agent opens no socket.
+
+With the host's MAC or address, the operator's bridge would need Plait's flows.
 """
 
 import asyncio

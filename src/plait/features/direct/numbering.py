@@ -14,6 +14,13 @@ Rule 4: time enters as `now` (monotonic seconds).
 Messages by which two hosts agree on the number of a connection that takes no tunnel.
 
 Each is one UDP datagram with an array of MessagePack: its tag, then its fields.
+
+The server's host does not choose, because it could lose its state and reassign a number that is still in use,
+and one tenant's packets would reach another. For the same reason two hosts can't share one address.
+
+Agreeing through the store would add two commits to each connection, and traffic would depend on the store.
+OpenFlow's `learn` and the connection tracker can't order the offer before the first packet. That packet waits
+for both switches: if it took the tunnel, a firewall would miss the connection's opening and drop the rest.
 """
 
 from collections import Counter

@@ -11,6 +11,10 @@ This host's ends of all handovers (`handover.py`), carried out on the detour (`k
 
 Rule 3: each round begins with the kernel's state, so the next agent goes on where a killed one was.
 Rule 4: a peer that does not answer on the detour is removed, and its pair begins again: it may have booted.
+
+The detour has throwaway keys: the host publishes its public one, and every other host then opens its own
+detour. Simply replacing the main key would overflow the kernel's queue of 128 packets for each peer. An
+address for each key would move all tunnels.
 """
 
 import asyncio

@@ -5,6 +5,10 @@ Rule 2: a guest has a few connections, each for a bounded time. One that sends o
 its own connections.
 
 The requesting guest and its metadata. Flows give the guest's packets an alias, which identifies it.
+
+The server runs in the agent, because another process would cost 30 MB on each host for a few requests in a
+guest's life. While the agent restarts, flows drop the kernel's resets, so the guest's TCP retries; some
+images ask only once.
 """
 
 import asyncio

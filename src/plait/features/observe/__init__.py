@@ -9,4 +9,7 @@ each host:  agent.py       questions from the store into the view, and reports b
             packets.py     a tapped packet as a sample, and the real packet of a live trace
 
 Taps rewrite the flows of all apps, so they belong to the compiler (`apps/taps.py`, `apps/observing.py`).
+
+Open vSwitch's IPFIX sampling is not used, because it needs a collector with an open port and only estimates
+its counts.
 """

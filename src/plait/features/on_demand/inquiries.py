@@ -13,6 +13,9 @@ The locations of single ports, followed in the store and passed to the view: one
 Rule 1: the record with the highest rank among those of live hosts counts, as in every reach plane.
 Rule 2: a port's endpoint in the view stays as it is until its records are read, and while the store is
 unavailable.
+
+A missing endpoint is watched, not cached for a time, because a timeout would hide a new endpoint from rules
+that deny it.
 """
 
 import asyncio

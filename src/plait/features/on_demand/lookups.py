@@ -6,6 +6,8 @@
     service   the backends in the view
 
 These keys are hints. Only a port's record in `reach/` decides what the port has, and where it lives.
+
+A forged claim therefore redirects nothing. A separate index would cost each endpoint four more keys.
 """
 
 import asyncio

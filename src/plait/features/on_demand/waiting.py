@@ -9,6 +9,9 @@ groups.
 A packet is resumed only after the barrier: directly behind a bundle that the switch refuses, it would meet
 rules without its groups. Packets that arrive after the flows may overtake those that wait. The kernel's
 tracker reassembles fragments and forgets their size at a pause, so the agent splits the datagram again.
+
+A packet waits inside the pipeline (`controller(pause)`), because reinjecting it would count, limit and
+translate it twice.
 """
 
 import asyncio

@@ -10,6 +10,10 @@ attachment is marked with the endpoint's id, by which all later calls name it, a
 restarted. From `Join` on it is Docker's to remove. Before, and without a link, it goes when its address is
 given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
 address may be another container's by then.
+
+Docker requests an address before it names the endpoint. The plugin creates the port at once, because a
+reserved address would be a second kind of claim that can go stale. For the same reason, a restarted
+container's former address is only a preference in the agent's memory.
 """
 
 from collections.abc import Set as AbstractSet

@@ -2,6 +2,8 @@
 
 It only points Docker to the agent. Docker looks for its socket in a folder of the host's that the plugin
 sees, too; the plugin puts a link there, by which Docker finds the agent's socket, and sleeps.
+
+The plugin runs no second agent, because that would need the host's network, devices and switch.
 """
 
 import json

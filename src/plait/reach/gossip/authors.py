@@ -5,6 +5,8 @@ unavailable, the first key on the host's card counts; no other key is accepted f
 remembered.
 Rule 2: the signature covers the sum of the whole log, not a single message. So the same signature is valid
 for every receiver, whatever it had before, and proves that nothing is missing.
+
+Signing each record instead would slow hosts that join.
 """
 
 from plait.reach.gossip.log import Log

@@ -12,6 +12,9 @@ Rule 3: a host whose kernel answers (it refuses or accepts a TCP connection) is 
 or is busy. The agent has `agent_s` to return. The shell makes these connections (`knocks`).
 Rule 4: a slow host waits longer for answers. It counts itself as slow when its helpers don't answer, when
 other hosts accuse it, and when its own clock shows that it slept.
+
+Rule 1 is needed at scale: with plain SWIM and Lifeguard, 1,000 hosts at 5 % loss would wrongly confirm nearly
+every suspicion somewhere.
 """
 
 from collections.abc import Callable

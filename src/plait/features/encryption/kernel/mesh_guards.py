@@ -8,6 +8,9 @@
 Rule 1: the route and the table each stop outgoing packets alone, so the loss of one leaks nothing.
 Rule 2: the policy and the table each stop incoming packets alone, so `nft flush ruleset` admits nothing.
 Rule 3: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
+
+Strict `rp_filter` would also stop forged tunnels, but other programs rely on the loose setting. The policy
+backs the table up, because a firewall's reload may flush nftables while no agent runs.
 Source: ip-route(8); nft(8); ip-xfrm(8); Linux, ip-sysctl.rst, `disable_policy`.
 """
 
