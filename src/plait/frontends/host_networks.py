@@ -5,6 +5,8 @@
 In the network the host is an endpoint like others, so services answer it at their virtual addresses, by the
 same flows. Its port is in a group that denies all incoming traffic. It gets routes only to the network's own
 subnets. A network is refused if the host reaches one of its subnets otherwise: tenants may use any addresses.
+
+Security groups treat the host like any client. Using the host's own address would need NAT in each network.
 """
 
 import asyncio

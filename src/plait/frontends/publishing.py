@@ -1,4 +1,8 @@
-"""A container's published ports. They use one of its networks, because its replies leave by only one."""
+"""A container's published ports. They use one of its networks, because its replies leave by only one.
+
+With a route for each source address, UDP servers that listen on all addresses would still reply by the
+default route.
+"""
 
 import asyncio
 from collections.abc import Sequence

@@ -11,6 +11,7 @@ Where packets come from other hosts, a filter leaves out those that go past the 
 programs behind it deliver them, and bring those back that they can't. At an endpoint's device, a filter
 leaves out floods (fastpath/bpf/guard.py).
 
+Raising `net.core.rmem_default` instead would change every socket of the machine.
 Source: packet(7), socket(7), unix(7).
 """
 

@@ -4,6 +4,8 @@ BGP gives a MAC to the endpoint that announced it last (RFC 7432, 15). It announ
 rack or another cluster, only while that owns the MAC. Other planes don't know foreign endpoints: they still
 give the MAC to the port that had it before. So a foreign endpoint replaces ports with its MAC, which return
 when it is withdrawn.
+
+The rank decides between planes, because a fixed order of planes would let a lagging plane decide.
 """
 
 import asyncio

@@ -9,6 +9,9 @@ copy them to their networks (`cluster/reports.py`). Readers see no difference.
 
 While the store is unavailable all endpoints stay, and following resumes by itself: `events` ends only when
 the store object is closed. `announce` and `withdraw` raise `ReachUnavailable` at once instead.
+
+Without the managers' copies, reading by host would need a watch for each pair of hosts. A grant for each host
+and network would make etcd recompute all rights at each first port.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence

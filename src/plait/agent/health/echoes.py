@@ -1,6 +1,8 @@
 """Echoes of other hosts' switches. The far agent takes no part, so a host that forwards always answers.
 
 this agent --echo--> its switch ==tunnel==> the far switch's flow --back--> this agent
+
+An underlay ping would succeed without flows, and BFD costs two ports for each pair of hosts.
 """
 
 import asyncio

@@ -14,6 +14,8 @@ Rule 3: a host that does not answer at first is not probed again.
 Limits: the timer is reset when this agent starts. Dead backends of such a host go unnoticed, because its
 agent made the health checks. While the store is unavailable, gossip gives a killed agent only the time of a
 lease.
+
+A member may write only its own records. Because of rule 2, a revoked host can't extend its stay.
 """
 
 import asyncio

@@ -13,6 +13,9 @@ An address that follows from another port's MAC belongs to that port, so its pro
 chooses another one. Learning is rate-limited, so that no guest keeps the store busy. A guest whose link-local
 address does not follow from its MAC is named by the first address that it made in each subnet; temporary
 addresses have no name. After a move, the new host takes the addresses from the former host's reach record.
+
+Learning from data packets alone would lose the first one. Allowing the whole /64 would let a guest pose as
+its neighbours.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator

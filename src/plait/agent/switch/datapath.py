@@ -1,4 +1,9 @@
-"""The care that Open vSwitch's datapaths need after flows were confirmed; see docs/design/open-vswitch.md."""
+"""The care that Open vSwitch's datapaths need after flows were confirmed; see docs/design/open-vswitch.md.
+
+The userspace datapath (3.1) updates cached flows in place and finds them by packet fields. Where two match,
+the wrong one changes and the other stays for as long as packets use it. So the agent purges the cache, which
+loses no packets.
+"""
 
 import asyncio
 from collections import deque

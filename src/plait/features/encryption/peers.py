@@ -5,6 +5,8 @@ Rule 2: a peer whose device is new is removed and added again. Otherwise handsha
 back would be refused: they look like replayed ones (WireGuard, section 5.1).
 Rule 3: a host behind a NAT dials, and keeps its NAT open by a small packet every 25 s. Hosts that are behind
 none learn its endpoint from what it sends. Two hidden hosts send to where a third one sees the other.
+
+Rule 1 is cheap, because an idle peer costs almost nothing, and a returning host finds its connections.
 """
 
 from collections.abc import Iterable, Mapping

@@ -4,12 +4,15 @@ Connection limits: ports and projects with too many conntrack entries can't open
 
     each second: how full is the tracker? --full enough--> how many has each zone? --> the crowded ports
 
-Rule 1: the datapaths' own limits of zones refuse nothing; flows do (see docs/design/port-limits.md).
+Rule 1: the datapaths' own limits of zones refuse nothing; flows do.
 Rule 2: while the tracker can't be read, throttled ports stay throttled.
 
 While the tracker has spare capacity, only its total is read. From 7.5 % on, the zones of the userspace
 tracker get limits that are never reached, because only limited zones are counted; that replaces an operator's
 default limit. From 67.5 % on, the kernel's table is read, for at most a tenth of the time.
+
+The reasons for rule 1: the userspace tracker forwards a packet that it refuses to commit, so the packet would
+leave without NAT. The kernel walks a list for each new connection in a limited zone.
 """
 
 import asyncio

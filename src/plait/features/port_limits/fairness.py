@@ -2,6 +2,9 @@
 
 Rule 1: a share is a part of what others leave, so there is no limit while there is plenty.
 Rule 2: a project with many ports gets no more than a project with one.
+
+A port's connection limit is a part of what other ports leave free. A fixed number would be too small for a
+host with one server, or too large for a host with a thousand ports.
 """
 
 from collections import Counter

@@ -5,6 +5,9 @@ SHARE                    a packet of a flooding port, on its way to the agent --
 ASK                      the same, in place of the meter that the port shares with others
 
 Queries for the resolver pass no SHARE: the port's own flows name its meter (`host_services.py`).
+
+Only a port that floods gets its own meter, because a meter for each port and packet type would slow every new
+port.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,7 @@
-"""The connection to a GoBGP daemon, version 3 or 4, over gRPC."""
+"""The connection to a GoBGP daemon, version 3 or 4, over gRPC.
+
+Plait uses GoBGP, because FRR learns MACs only from kernel bridges and has no interface for foreign routes.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, Sequence

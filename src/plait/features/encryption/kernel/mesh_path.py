@@ -8,6 +8,9 @@ The userspace datapath sends tunnels by its own bridges alone, in Ethernet frame
 take. The device's UDP socket stays in the host's namespace, where the device was made.
 
 Only missing parts are made, so that a repair disturbs no packet. `mesh_guards.py` closes all other paths.
+
+The userspace datapath has a route of its own into the mesh. It ignores `unreachable` routes and bypasses
+nftables, so it would otherwise fall back to the default route when the kernel's route is removed.
 Source: ip-route(8).
 """
 
