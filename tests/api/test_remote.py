@@ -84,6 +84,17 @@ def test_a_recording_is_kept_and_continued_at_the_client(plait, tmp_path):
     assert b"0 of 0 kinds" in plait("diff -f rules.yaml --traffic shop.traffic")[1]
 
 
+@pytest.mark.slow
+def test_apply_waits_at_the_server_and_names_the_host_that_does_not_confirm(served):
+    admin = served.client("admin")
+    admin.ok("POST", "/hosts", {"name": "silent"})
+    file = "{networks: {n: {}}, groups: {g: {}}, ports: {p: {network: n, host: silent, groups: [g]}}}"
+    answer = admin("POST", "apply", {"files": [file], "wait": True, "timeout": 0.1})
+    assert (answer.status_code, "(silent) did not confirm" in answer.json()["detail"]) == (409, True)
+    admin.ok("POST", "apply", {"files": ["networks: {}"], "prune": True})
+    admin.ok("DELETE", "/hosts/silent")
+
+
 def test_the_socket_needs_no_token(served, plait, monkeypatch):
     monkeypatch.delenv("PLAIT_TOKEN")
     monkeypatch.setenv("PLAIT_SERVER", str(served.server.folder / "api.sock"))

@@ -358,3 +358,19 @@ def test_many_endpoints_without_a_group_share_the_box_of_their_network(watch, si
     view.send(*(f"allow vm-{each} vm-{each + 1} tcp 80 no_group" for each in range(200)))
     expect(view.status).to_contain_text("200 connections")
     expect(view.page.locator(".box")).to_contain_text(["lan×300"])
+
+
+def test_services_of_compose_with_one_name_show_their_projects_first(watch, site):
+    async def create(store):
+        intent = Intent(store, project="apps")
+        await intent.networks.create("lan", subnets=("10.21.0.0/24",))
+        names = [(each, number) for each in ("blog", "wiki") for number in (1, 2)]
+        await intent.ports.create_many(
+            [PortSpec(name=f"{app}-web-{each}", network="lan", workload=f"{app}/web") for app, each in names]
+        )
+
+    site.call(create)
+    view = watch("apps")
+    view.send("allow blog-web-1 wiki-web-2 tcp 80 no_group")
+    expect(view.page.locator(".box b")).to_have_text(["web", "web"])
+    expect(view.page.locator(".box small")).to_have_text(["blog · ×2", "wiki · ×2 · :80"])

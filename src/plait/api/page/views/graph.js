@@ -137,10 +137,11 @@ function Box({ box, boxes, links }) {
   const [, application, name = box.name] = (box.kind === "container" && box.name.match(/^(.*)\/(.*)$/)) || [];
   const balancers = boxes.servicesOf(box).map((service) => service.name);
   const served = servicesOf(links.flatMap((link) => link.edges))?.replace(/^(?=\d)/, ":");
+  // The line is cut at its end, and only the Compose project tells two services called "web" apart.
   const about = joined(
+    application,
     ports.length > 1 && `×${ports.length}`,
     served,
-    application,
     balancers.filter((each) => each !== name),
   );
   return html`
