@@ -10,6 +10,7 @@ from plait.features.devices.model import Device
 from plait.fields.table import settings_of
 from plait.intent import Intent
 from plait.intent.closing import named_groups
+from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
 from plait.model.entities import Port
 from plait.model.policy import Group
@@ -36,6 +37,10 @@ class DeviceObject(DeviceFields, NamedObject):
         ports = (entities.at(Port, keys.port(each.network, each.port)) for each in entities.own(Device))
         return (each.name for each in ports if each is not None)
 
+    @property
+    def own_port(self) -> PortObject:
+        return PortObject(name=self.name, network=self.network, groups=self.groups)
+
     def without_cluster(self) -> Self:
         return replace(self, hosts=self.hosts or ("any",))
 
@@ -56,4 +61,4 @@ class DeviceObject(DeviceFields, NamedObject):
         await intent.devices.set(self.name, groups=self.groups, **settings_of(self, but=["network"]))
 
 
-KINDS = [Placed(DeviceObject)]
+KINDS = [Placed(DeviceObject, before="connection")]

@@ -237,6 +237,11 @@ class ManifestObject:
         """Return the names of the ports that the stored objects of this kind create, change and delete."""
         return ()
 
+    @property
+    def own_port(self) -> "ManifestObject | None":
+        """The port that it creates and deletes, as far as other objects need to know it beforehand."""
+        return None
+
     def without_cluster(self) -> Self:
         """Return the object for `plait validate`, with the values that only a cluster could choose."""
         return self
@@ -333,19 +338,26 @@ Objects = Mapping[ObjectKey, ManifestObject]
 T = TypeVar("T", bound=ManifestObject)
 
 
+def owners_of_ports(objects: Iterable[ManifestObject]) -> dict[ObjectKey, ObjectKey]:
+    """Return the object that each `own_port` belongs to. A reference to such a port needs that object."""
+    return {port.key: each.key for each in objects if (port := each.own_port) is not None}
+
+
 class ObjectIndex:
     """Objects of a project by kind and owner, for those that refer to them."""
 
     def __init__(self, objects: Iterable[ManifestObject]) -> None:
         self.stated: set[ObjectKey] = set()
         """The objects that files describe."""
+        self.own_ports: dict[ObjectKey, Any] = {}
+        """The `own_port` of each object that has one. Others may refer to it before it is stored."""
         self._sections: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
         for each in objects:
             self.put(each)
         self._at_first = {section: set(found) for section, found in self._sections.items()}
 
     def __contains__(self, key: ObjectKey) -> bool:
-        return key.name in self._sections[key.kind, key.owner]
+        return key.name in self._sections[key.kind, key.owner] or key in self.own_ports
 
     def __iter__(self) -> Iterator[ManifestObject]:
         return iter([each for section in self._sections.values() for each in section.values()])
@@ -360,6 +372,8 @@ class ObjectIndex:
 
     def put(self, thing: ManifestObject) -> None:
         self._sections[thing.kind, thing.owner][thing.key.name] = thing
+        if (port := thing.own_port) is not None:
+            self.own_ports[port.key] = port
 
 
 def external(network: str, world: ObjectIndex) -> str:

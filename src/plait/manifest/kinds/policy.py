@@ -380,7 +380,8 @@ def _silent(ends: Iterable[str], world: ObjectIndex) -> tuple[str, ...]:
     groups, ports = world.section(GroupObject), world.section(PortObject)
 
     def is_silent(end: ObjectKey) -> bool:
-        names = ports[end.name].groups if end.kind == PortObject.kind else (end.name,)
+        is_port = end.kind == PortObject.kind
+        names = (world.own_ports.get(end) or ports[end.name]).groups if is_port else (end.name,)
         return any(groups[name].egress is Action.DENY for name in names)
 
     return tuple(end for end in dict.fromkeys(ends) if is_silent(_key(end)))

@@ -83,7 +83,9 @@ class StoredProject:
         self.attached = {
             key: each
             for key, each in self.objects.items()
-            if isinstance(each, PortObject) and ATTACHED_DEVICE.fullmatch(each.device or "")
+            if isinstance(each, PortObject)
+            and ATTACHED_DEVICE.fullmatch(each.device or "")
+            and key not in self.owned
         }
         self.containers = {
             ObjectKey(PortObject.kind, each.name): each for each in entities.own(Port) if each.workload
@@ -104,6 +106,8 @@ class StoredProject:
     def exported(self) -> Iterator[ManifestObject]:
         """Yield the objects that outlive the running endpoints."""
         for each in self.objects.values():
+            if each.key in self.owned:
+                continue
             if not self.is_tied(each):
                 yield each
             elif isinstance(each, FloatingObject):
@@ -123,7 +127,7 @@ class StoredProject:
     def _provided(self, stated: Collection[ObjectKey]) -> Iterator[ObjectKey]:
         """Yield the objects that the networks of engines consist of (`frontends/engines/provisioning.py`)."""
         networks, groups = self.entities.names(Network), self.entities.names(Group)
-        in_use = {each.network for key, each in self.attached.items() if key not in self.owned}
+        in_use = {each.network for each in self.attached.values()}
         led_out = set()
         for docker in self.entities.all(DockerNetwork):
             if (name := networks.get(docker.network)) is None:

@@ -6,7 +6,7 @@ Rule 3: an object that engines or Neutron manage stays, and so does everything t
 Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
 Rule 5: a blank removes nothing: where it would, the files are refused.
 Rule 6: the ports of running containers are in the groups that name them, and leave those that no longer do.
-Rule 7: a port that another object owns is left to that object, and keeps nothing from being pruned.
+Rule 7: a port that another object owns is left to that object, and keeps nothing else from being pruned.
 Rule 8: pruning takes a container out of a group that names it only if the files name it in another one.
 """
 
@@ -19,7 +19,7 @@ from typing import NamedTuple
 from plait.fields.table import Field, fields_of
 from plait.intent.errors import some
 from plait.manifest.kinds.endpoints import PortObject
-from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects
+from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects, owners_of_ports
 from plait.manifest.kinds.policy import GroupObject
 from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
 from plait.manifest.text.reading import BlankKey, Statement, suggestion
@@ -254,9 +254,10 @@ def _kept(objects: Objects, project: StoredProject, world: ObjectIndex) -> dict[
     pending = [*objects.values(), *(project.objects[key] for key in kept)]
     named = _named_containers(each for key, each in objects.items() if key in world.stated)
     moved = {key for key, port in project.containers.items() if port.workload in named}
+    owners = owners_of_ports((*project.objects.values(), *objects.values()))
     for thing in pending:
         naming = project.groups_naming(thing.key) if thing.key in moved else ()
-        needed = [key for key in thing.needs if not key.owner and key not in naming]
+        needed = [owners.get(key, key) for key in thing.needs if not key.owner and key not in naming]
         needed += [
             each.key
             for part in PARTS[thing.kind].values()

@@ -15,7 +15,7 @@ from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
 from plait.intent.lookup.names import record_key
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
-from plait.manifest.kinds.objects import ManifestObject, ObjectKey, Objects
+from plait.manifest.kinds.objects import ManifestObject, ObjectKey, Objects, owners_of_ports
 from plait.manifest.kinds.policy import ConnectionObject
 from plait.manifest.kinds.project import RANK
 from plait.manifest.kinds.topology import GatewayObject, InterfaceObject, RouteObject, SubnetObject
@@ -109,6 +109,7 @@ class Rehearsal:
         self.copy = copy
         self._desired = desired
         self._present = dict(actual)
+        self._owners = owners_of_ports(desired.objects.values())
         self._users: defaultdict[ObjectKey, dict[ObjectKey, None]] = defaultdict(dict)
         for each in (*actual.values(), *desired.objects.values()):
             for needed in each.needs:
@@ -182,9 +183,8 @@ class Rehearsal:
         self._refused.pop(key, None)
         if self._present.get(key) == target:
             return
-        missing = next(
-            (each for each in (target.needs if target else ()) if not self._is_ready(each, key)), None
-        )
+        needs = (self._owners.get(each, each) for each in (target.needs if target else ()))
+        missing = next((each for each in needs if not self._is_ready(each, key)), None)
         if missing is not None:
             if not step.is_interim:
                 self._waiting[missing].append(step)
@@ -206,7 +206,11 @@ class Rehearsal:
     def _is_ready(self, needed: ObjectKey, by: ObjectKey) -> bool:
         """Whether an object exists; for one that takes addresses from it, in its final state."""
         found = self._present.get(needed)
-        if found is not None and isinstance(found, _CARRIERS) and by.kind != ConnectionObject.kind:
+        if (
+            found is not None
+            and isinstance(found.own_port or found, _CARRIERS)
+            and by.kind != ConnectionObject.kind
+        ):
             return found == self._desired.objects.get(needed)
         return found is not None
 
@@ -255,12 +259,13 @@ class Rehearsal:
         self._set(target.key, replace(target, id=before.id))
 
     async def _delete(self, thing: ManifestObject) -> None:
-        await self._lift_from(thing, _LIFTABLE)
+        used = thing.own_port or thing
+        await self._lift_from(used, _LIFTABLE)
         await thing.delete(self._intent)
         self._set(thing.key, None)
         returns = thing.key in self._desired.objects
-        for user in filter(None, map(self._present.get, self._users[thing.key])):
-            if thing.key in user.needs and (rest := user.without(thing.key, returns=returns)) is not None:
+        for user in filter(None, map(self._present.get, self._users[used.key])):
+            if used.key in user.needs and (rest := user.without(used.key, returns=returns)) is not None:
                 self._set(user.key, rest)
 
     async def _lift_from(self, thing: ManifestObject, kinds: tuple[type[ManifestObject], ...]) -> None:
