@@ -22,6 +22,7 @@ from plait.intent import audit
 from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.addresses import is_host_mac
 from plait.model.host_uplink import GATEWAY
@@ -269,19 +270,58 @@ def test_a_taken_port_is_reported_and_adds_nothing(lab):
 
 
 @slow
-def test_a_standby_takes_over_and_a_device_expires_without_agent_and_store(lab, db):
+def test_a_standby_with_the_same_key_takes_over_by_a_floating_ip(lab, db):
+    """The provider moves the address by its NAT. Nobody touches the client."""
+    address, table = "203.0.113.7", "table ip floating"
+
+    def float_to(host):
+        inward = f"ip daddr {address} ip daddr set {host.address}"
+        outward = f"ip saddr {host.address} udp sport 7953 ip saddr set {address}"
+        chain = f"chain in {{ type filter hook prerouting priority raw; {inward}; {outward}; }}"
+        nft(f"add {table}; delete {table}; {table} {{ {chain}; }}")
+
+    def nft(script):
+        run(("ip", "netns", "exec", lab.settings.fabric, "nft", script))
+
+    def key_of(host):
+        return re.findall(r"PublicKey = (\S+)", plait(lab, f"device config first --host {host}").stdout)
+
+    h1, h2 = lab.host("h1"), lab.host("h2")
+    plait(lab, "device add first --network web --host h1 --host h2")
+    (key,), (other,) = (each.directory.rglob("devices.key") for each in (h1, h2))
+    other.write_bytes(key.read_bytes())
+    wait_until(lambda: key_of("h1") == key_of("h2"), "both hosts have one key")
+    added = plait(
+        lab, f"device add sam --network web --group admins --host h1 --host h2 --endpoint {address}"
+    )
+    assert "--key-from" not in added.stderr
+    float_to(h1)
+    connects(laptop := Laptop(lab).up(added.stdout), db.v4)
+    h1.kill_agent()
+    float_to(h2)
+    wait_until(lambda: ask(laptop.namespace, db.v4, 5432, patience_s=1), "an answer by h2", timeout_s=60)
+    assert shown(lab, "sam")["host"] == "h2"
+    nft(f"delete {table}")
+    other.unlink()
+    lab.start_agents()
+    plait(lab, "device delete sam first")
+
+
+@slow
+def test_a_standby_takes_over_and_a_device_expires_without_agent_and_store(lab, db, tmp_path):
     key = subprocess.getoutput("wg genkey")
     public = subprocess.run(["wg", "pubkey"], input=key, text=True, capture_output=True, check=True).stdout
     line = f"device add kim --network web --group admins --host h1 --host h2 --public-key {public}"
-    config = plait(lab, line).stdout.replace("PRIVATE_KEY", key)
+    added = plait(lab, line)
+    (file := tmp_path / "kim.conf").write_text(config := added.stdout.replace("PRIVATE_KEY", key))
+    second = plait(lab, re.findall(r"'plait (device config .*)FILE'", added.stderr)[0] + str(file)).stdout
     laptop = Laptop(lab).up(config)
     connects(laptop, db.v4)
     lab.host("h1").kill_agent()
     connects(laptop, db.v4)
     netns.ip_batch(["link set h1 down"], namespace=lab.settings.fabric)
     is_cut(laptop, db.v4)
-    second = re.sub(r"(?m)^(PublicKey|Endpoint).*\n", "", config)
-    connects(laptop.up(re.sub(r"(?m)^# (PublicKey|Endpoint)", r"\1", second)), db.v4)
+    connects(laptop.up(second), db.v4)
     assert shown(lab, "kim")["host"] == "h2"
     plait(lab, "device set kim --expires 8s")
     rules = ("ip", "netns", "exec", namespace_on(lab, "h2"), "nft", "list", "ruleset")

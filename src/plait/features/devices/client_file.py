@@ -1,12 +1,18 @@
 """The configuration of a device's WireGuard client, as text. Pure.
 
 It has only the keys that both wg-quick(8) and the apps for phones accept.
+
+A client sends each prefix to one peer, knows that peer by one key, and resolves its endpoint once. A standby
+can't call the client either, because a NAT drops that. So each host has a file of its own, unless the hosts
+share their key and an address.
 """
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator
 
 from plait.features.devices.model import Device, DeviceHost, split_endpoint, with_port
 from plait.features.devices.view import resolvers_of, routes_of, subnets_of
+from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -25,27 +31,28 @@ def endpoint_of(device: Device, host: DeviceHost) -> str:
 
 
 def client_file(
-    lens: Lens, device: Device, port: Port, hosts: Sequence[DeviceHost], *, private_key: str, has_dns: bool
+    lens: Lens, device: Device, port: Port, host: DeviceHost, *, private_key: str, has_dns: bool
 ) -> Iterator[str]:
-    """Yield the lines of the file for the first of `hosts`. Comments have the lines for the others."""
-    first, network = hosts[0], lens.network(port.network)
+    """Yield the lines of the file for one of the device's hosts."""
+    network = lens.network(port.network)
     yield "[Interface]"
     yield f"PrivateKey = {private_key}"
     yield f"Address = {', '.join(f'{each}/{span(each).bits}' for each in device.addresses)}"
-    if has_dns and first.dns_zone and (resolvers := resolvers_of(lens, port)):
+    if has_dns and host.dns_zone and (resolvers := resolvers_of(lens, port)):
         own = (domain for each in subnets_of(lens, port) for domain in (each.domain, *each.search) if domain)
-        yield f"DNS = {', '.join(dict.fromkeys((*resolvers, first.dns_zone, *own)))}"
+        yield f"DNS = {', '.join(dict.fromkeys((*resolvers, host.dns_zone, *own)))}"
     yield f"MTU = {min(MTU_BYTES, (network and lens.mtu_bytes(network)) or MTU_BYTES)}"
     yield ""
     yield "[Peer]"
-    yield from _peer(device, first)
+    yield f"PublicKey = {host.public_key}"
+    yield f"Endpoint = {endpoint_of(device, host)}"
     yield f"AllowedIPs = {', '.join(each.prefix for each in routes_of(lens, port) if each.is_reachable)}"
     yield f"PersistentKeepalive = {KEEPALIVE_S}"
-    for other in hosts[1:]:
-        if differing := [line for line in _peer(device, other) if line not in _peer(device, first)]:
-            yield f"# To use host {other.host}, replace above:"
-            yield from (f"# {line}" for line in differing)
 
 
-def _peer(device: Device, host: DeviceHost) -> tuple[str, str]:
-    return f"PublicKey = {host.public_key}", f"Endpoint = {endpoint_of(device, host)}"
+def private_key_in(text: str) -> str:
+    """Return the private key of a client's file. Raises Invalid without quoting the file."""
+    found = re.search(r"(?mi)^[ \t]*PrivateKey[ \t]*=[ \t]*([A-Za-z0-9+/]{43}=)", text)
+    if found is None:
+        raise Invalid("the file of --key-from has no private key: name a configuration of the device")
+    return found[1]

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
@@ -12,19 +12,22 @@ from typing import TYPE_CHECKING
 import click
 
 from plait.api.resource import ApiExtension, P, Resource
-from plait.features.devices.client_file import NO_KEY, client_file, endpoint_of
+from plait.features.devices.client_file import NO_KEY, client_file, endpoint_of, private_key_in
 from plait.features.devices.fields import DeviceFields, DeviceRow, device_rows, expiry
 from plait.features.devices.model import Device, DeviceHost, split_endpoint
 from plait.features.devices.states import CONDITIONS, read_reports
+from plait.input_file import decoded
 from plait.intent import NotFound, NotUp
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.intent.lookup.reading import ViewReader
 from plait.model.checks import Invalid
+from plait.model.entities import DEFAULT_PROJECT
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, object_option, timeout_option
+from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Columns, Remark, Result
 from plait.store.api import Store
 from plait.store.follow import reread
@@ -48,10 +51,26 @@ LIST = ListOf(
 
 
 class ConfiguredDevice(DeviceRow):
-    """A device with the `config` of its client. That has the private key only if this request created it."""
+    """A device with the `config` of its client. That has the private key only if this request created it.
+
+    `standby_configs`: by host, the configurations for its other hosts, if they differ.
+    """
 
     config: str
+    standby_configs: dict[str, str]
     warnings: list[str]
+
+
+class _ClientFile(FileContent):
+    """A configuration of a client; its value is the private key."""
+
+    most_bytes = 1 << 20
+
+    def parse(self, files: Sequence[File]) -> str:
+        try:
+            return private_key_in(decoded(files[0].content))
+        except UnicodeDecodeError:
+            return private_key_in("")
 
 
 device = Operations(
@@ -93,7 +112,7 @@ async def add(
         raise Invalid(f"expiry {settings['expires_at']!r} has passed: choose a later time")
     private_key = NO_KEY
     if "public_key" not in read:
-        private_key, read["public_key"] = _new_keys()
+        private_key, read["public_key"] = _key_pair()
     intent = context.intent
     added = await intent.devices.create(name, **read)
     try:
@@ -107,16 +126,25 @@ async def add(
     return Result(row, _text(row, has_qr=qr))
 
 
-@device.operation("config", "plait device config ana", "plait device config ana --host h2")
+@device.operation(
+    "config", "plait device config ana", "plait device config ana --host h2 --key-from ana.conf > ana-h2.conf"
+)
 @DEVICES.argument
 @object_option("--host", help="The host that the client is to use [default: the one that has the port].")
+@click.option(
+    "--key-from", type=_ClientFile(), help="An earlier configuration, whose private key completes this one."
+)
 @_no_dns
-async def config(context: Context, device: str, host: str | None, no_dns: bool) -> Result[ConfiguredDevice]:
-    """Print the present configuration of a device's client, without its private key.
+async def config(
+    context: Context, device: str, *, host: str | None, key_from: str | None, no_dns: bool
+) -> Result[ConfiguredDevice]:
+    """Print the present configuration of a device's client, without its private key unless you give it.
 
-    The client needs it after a change of the networks that the device can reach, or of its hosts.
+    The client needs one for each standby host, and a new one when the device can reach other networks.
     """
     found = await context.intent.devices.get(device)
+    if key_from is not None and _key_pair(key_from)[1] != found.public_key:
+        raise Invalid(f"the file of --key-from is not that of device {found.name!r}: name its configuration")
     if host is not None and host not in found.hosts:
         raise NotFound(f"{host!r} is no host of device {found.name!r}", f"it has {', '.join(found.hosts)}")
     first = host or (await context.intent.ports.get(found.port)).host
@@ -125,7 +153,7 @@ async def config(context: Context, device: str, host: str | None, no_dns: bool) 
     hosts.sort(key=lambda each: each.host != first)
     if not hosts or host not in (None, hosts[0].host):
         raise NotUp(f"host {first!r} does not serve device {found.name!r}", "'plait status' shows why")
-    row = await _configured(context, found, hosts, private_key=NO_KEY, has_dns=not no_dns)
+    row = await _configured(context, found, hosts, private_key=key_from or NO_KEY, has_dns=not no_dns)
     return Result(row, _text(row, has_qr=False))
 
 
@@ -151,11 +179,11 @@ def _with_expiry(settings: Settings) -> Settings:
     return {**settings} if text is None else {**settings, "expires_at": expiry(text, time.time())}
 
 
-def _new_keys() -> tuple[str, str]:
-    """Return a private key and its public key."""
+def _key_pair(private: str | None = None) -> tuple[str, str]:
+    """Return a private key, by default a new one, and its public key."""
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey  # Listings need no OpenSSL.
 
-    key = X25519PrivateKey.generate()
+    key = X25519PrivateKey.from_private_bytes(b64decode(private)) if private else X25519PrivateKey.generate()
     return b64encode(key.private_bytes_raw()).decode(), b64encode(
         key.public_key().public_bytes_raw()
     ).decode()
@@ -189,12 +217,15 @@ async def _configured(
     await reading.endpoint(port)
     await reading.surroundings([port])
     lens = Lens(reading.stored.view(port.host or ""))
-    lines = client_file(lens, device, port, hosts, private_key=private_key, has_dns=has_dns)
+    lines_for = partial(client_file, lens, device, port, private_key=private_key, has_dns=has_dns)
+    configs = {each.host: "".join(f"{line}\n" for line in lines_for(each)) for each in hosts}
+    first = configs[hosts[0].host]
+    standby = {host: each for host, each in configs.items() if each != first}
     warnings = [text for each in hosts for text in _warnings(device, each)]
     if has_dns and (network := lens.network(port.network)) is not None and network.is_internal:
         warnings.append(f"network {network.name!r} is internal, so it resolves no other names: see --no-dns")
     row = await DEVICES.row(context.intent, device)
-    return ConfiguredDevice(**row, config="".join(f"{line}\n" for line in lines), warnings=warnings)
+    return ConfiguredDevice(**row, config=first, standby_configs=standby, warnings=warnings)
 
 
 def _warnings(device: Device, host: DeviceHost) -> Iterator[str]:
@@ -213,14 +244,26 @@ def _text(row: ConfiguredDevice, *, has_qr: bool) -> Iterator[Block]:
     lines = row["config"].splitlines()
     yield from lines
     if has_qr:
-        import segno
-
-        drawn = StringIO()
-        segno.make_qr(row["config"], error="L").terminal(drawn, compact=True)
-        yield from map(Remark, drawn.getvalue().splitlines())
+        yield from _qr_code(row["config"])
+    for host, standby in row["standby_configs"].items():
+        if has_qr:
+            yield Remark(f"A second tunnel, for the standby host {host}:")
+            yield from _qr_code(standby)
+        else:
+            project = "" if row["project"] == DEFAULT_PROJECT else f" --project {row['project']}"
+            command = f"plait device config {row['name']}{project} --host {host} --key-from FILE"
+            yield Remark(f"'{command}' prints the file for host {host}.")
     if f"PrivateKey = {NO_KEY}" in lines:
         yield Remark(f"Replace {NO_KEY} by the device's private key.")
     yield from (Remark(f"warning: {each}") for each in row["warnings"])
+
+
+def _qr_code(text: str) -> Iterator[Remark]:
+    import segno
+
+    drawn = StringIO()
+    segno.make_qr(text, error="L").terminal(drawn, compact=True)
+    return map(Remark, drawn.getvalue().splitlines())
 
 
 def _privileges(edit: "Edit") -> Iterator[str]:
@@ -245,7 +288,7 @@ API = ApiExtension(
         Resource("GET", _ITEM, device["show"]),
         Resource("PATCH", _ITEM, device["set"], is_brief=True),
         Resource("DELETE", _ITEM, device["delete"], is_brief=True),
-        Resource("GET", _ITEM + "/config", device["config"]),
+        Resource("GET", _ITEM + "/config", device["config"], without=("key_from",)),
     ],
     "export",
     _privileges,

@@ -83,6 +83,65 @@ def test_one_apply_prunes_what_only_a_device_has_used(plait, ana, text, devices)
     assert plait.audit() == []
 
 
+USERS = """
+ports:
+  db: {network: web}
+connections:
+- connect: [ana, db]
+services:
+  demo: {network: web, ports: [80], backends: [ana]}
+mirrors:
+  copy: {ports: [ana], to: db}
+"""
+
+
+def applies_at_once(plait, file, text, *options):
+    file.write_text(text)
+    done = plait("apply", "-f", str(file), *options)
+    assert done.code == 0, done.err
+    again = plait("diff", "-f", str(file), *options[:1])
+    assert again.code == 0, again.out + again.err
+    assert plait.audit() == []
+
+
+def test_one_apply_adds_a_device_and_all_that_refers_to_its_port(plait, tmp_path):
+    plait.ok("host", "create", "h1")
+    (file := tmp_path / "ana.yaml").write_text(FILE % ONE + USERS)
+    assert plait("validate", "-f", str(file)).code == 0
+    applies_at_once(plait, file, FILE % ONE + USERS)
+    exported = plait.ok("export").out
+    applies_at_once(plait, file, "networks: {other: {}}", "--prune", "--yes")
+    assert plait.ok("port", "list", "-q").out == ""
+    applies_at_once(plait, file, exported)
+    file.write_text(FILE % ONE + USERS)
+    assert plait("diff", "-f", str(file)).code == 0
+
+
+def test_the_users_of_a_port_follow_a_device_that_is_replaced(plait, ana):
+    both = (FILE % ONE).replace("networks:", "networks:\n  far: {subnets: [10.1.0.0/24]}")
+    users = USERS.replace("services:\n  demo: {network: web, ports: [80], backends: [ana]}\n", "")
+    applies_at_once(plait, ana, both + users)
+    applies_at_once(plait, ana, both.replace("network: web", "network: far") + users, "--prune", "--yes")
+
+
+def test_pruning_keeps_a_device_whose_port_a_file_refers_to(plait, ana):
+    applies_at_once(plait, ana, FILE % ONE + USERS)
+    applies_at_once(plait, ana, FILE.partition("devices:")[0] + USERS, "--prune", "--yes")
+    assert plait.ok("device", "list", "-q").out.split() == ["ana"]
+
+
+@pytest.mark.parametrize(
+    ("content", "says"),
+    [(b"\xff", "no private key"), (f"PrivateKey = {TWO}".encode(), "not that of device 'ana'")],
+)
+def test_a_key_from_another_file_is_refused_and_not_quoted(plait, ana, content, says):
+    ana.write_bytes(content)
+    done = plait("device", "config", "ana", "--key-from", str(ana))
+    assert done.code
+    assert says in done.err
+    assert TWO not in done.err
+
+
 @pytest.mark.parametrize("hosts", ["hosts: [h1], ", ""])
 def test_a_file_with_a_device_is_valid_without_a_cluster(plait, tmp_path, hosts):
     (file := tmp_path / "ana.yaml").write_text((FILE % ONE).replace("hosts: [h1], ", hosts))
@@ -141,7 +200,7 @@ def test_a_scanner_reads_the_file_from_the_qr_code(tmp_path):
     config = f"[Interface]\nPrivateKey = {ONE}\n\n[Peer]\nPublicKey = {TWO}\n"
     lines = [
         each.line
-        for each in _text({"config": config, "warnings": []}, has_qr=True)
+        for each in _text({"config": config, "standby_configs": {}, "warnings": []}, has_qr=True)
         if isinstance(each, Remark)
     ]
     rows = [
