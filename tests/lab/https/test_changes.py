@@ -118,21 +118,37 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
             assert STREAMS_OUTLIVE_RELOAD not in saved or echoes(opened)
 
 
-def test_a_release_with_another_port_takes_the_name_over(stage: Stage) -> None:
-    """Another port of the container counts at once; another port of the service, when the old one is gone."""
-    name, web, docker = stage.name(), stage.network(), stage.engines["h2"].docker
+def test_releases_with_other_ports_lose_no_request_and_reload_no_proxy(stage: Stage) -> None:
+    """The service's own port changes, and then that release is taken back."""
+    name, web, engine = stage.name(), stage.network(), stage.engines["h2"]
 
-    def server() -> str:
-        return str(json.loads(stage.browser.soon(name, stage.h1))["server"])
+    def release(number: int, ports: str) -> None:
+        port = ports.rpartition(":")[2]
+        labels = f"--label=plait.service=shop:{ports}", f"--label=plait.http={name}:{port}"
+        options = (*CHECKED, f"--health-cmd=wget -qO- http://127.0.0.1:{port}/", "--stop-signal=TERM")
+        script = f"{WITH_CGI}; {SERVER.replace('-p 80', f'-p {port}')}"
+        start(engine, web, f"v{number}", *labels, *options, command=("sh", "-c", script))
+        wait_until(lambda: f"v{number}" in taking(stage.lab, "shop"), "the release is healthy")
 
-    stage.run(web, "v1", "plait.service=shop:80:3000", f"plait.http={name}:3000", port=None)
-    stage.run(web, "v2", "plait.service=shop:80:4000", f"plait.http={name}:4000", port=None)
-    with stage.application("v2", port=4000):
-        assert server() == "v2"
-        docker("rm", "--force", "v1")
-    stage.run(web, "v3", "plait.service=shop:5000", f"plait.http={name}:5000", port=None)
-    with stage.application("v3", port=5000):
-        stage.wait_for_problem("'v3'", f"{name!r} is routed to port 80 of service 'shop' already")
-        docker("rm", "--force", "v2")
-        assert server() == "v3"
-        stage.wait_until_well()
+    release(0, "80:3000")
+    with requests(stage, name) as answers:
+        before = [each.reloads() for each in stage.proxies.values()]
+        for number, ports in enumerate(("5000", "80:3000")):
+            release(number + 1, ports)
+            engine.docker("stop", f"v{number}")
+            stage.wait_until_well()
+    assert answers.keys() == {Answer(200, PAGE.decode())}
+    assert [each.reloads() for each in stage.proxies.values()] == before
+
+
+def test_commands_change_the_port_of_a_service_and_lose_no_request(lab, stage: Stage) -> None:
+    name, web, h1 = stage.name(), stage.network(), lab.host("h1")
+    start(stage.engines["h2"], web, "app", command=("sh", "-c", f"{WITH_CGI}; httpd -f -h /"))
+    plait(h1, "service", "create", "shop", f"--network={web}", "--port=81:80")
+    plait(h1, "backend", "add", "shop", "app")
+    plait(h1, "http", "create", name, "--service=shop")
+    with requests(stage, name) as answers:
+        for ports in (["82:80"], ["82:80", "83:80"], ["83:80"]):
+            plait(h1, "service", "set", "shop", *(f"--port={each}" for each in ports))
+            assert {stage.browser.request(name, stage.h1).status for _ in range(10)} == {200}
+    assert answers.keys() == {Answer(200, PAGE.decode())}

@@ -1,7 +1,7 @@
 """The HTTP routes of a project.
 
 Rule 1: a host name is claimed in the commit that creates its route, so only one project can have it.
-Rule 2: labels never change a route, and nothing else changes a route while containers declare it.
+Rule 2: labels never change a route's service, and nothing else changes a route while containers declare it.
 """
 
 from collections.abc import Collection, Sequence
@@ -129,13 +129,16 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                 )
                 return plan_creation(route, *conditions, *await self._capacity(target, at))
             route, revision = found
-            is_same = route.service == target.id and port_of(target, route.port) == number
+            is_of_labels = container is not None and route.is_declared
+            is_same = route.service == target.id and (is_of_labels or port_of(target, route.port) == number)
             if not is_same or (container is None and not route.is_declared):
                 raise await self._taken(name, route)
             if container is None:
-                return plan_change(route, replace(route, port=port, is_declared=False), revision)
-            containers = tuple(sorted({*route.containers, container}))
-            return plan_change(route, replace(route, containers=containers), revision, *conditions)
+                return plan_change(
+                    route, replace(route, port=port, is_declared=False, other_ports=()), revision
+                )
+            asked = route.asked_ports | {container: number if is_of_labels else route.port}
+            return plan_change(route, route.with_containers(asked), revision, *conditions)
 
         return await carry_out(self.store, make, f"host name {name!r}")
 

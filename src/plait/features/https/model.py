@@ -1,7 +1,11 @@
 """HTTP routes, their host names, and the names by which the proxies are known in the store."""
 
 import re
+from collections import Counter
+from collections.abc import Container, Mapping
 from typing import ClassVar
+
+from msgspec.structs import replace
 
 from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
@@ -30,7 +34,8 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     """Requests for the host name `name` are sent to a service; `port` None: see `port_of`.
 
     `containers`: the ids of the ports whose labels declare the route. `is_declared`: labels have created it,
-    and it is deleted with the last of these ports.
+    and it is deleted with the last of these ports. `other_ports`: the containers of such a route that ask for
+    another port of the service, as a new release does beside the old one.
     """
 
     kind: ClassVar[str] = "http route"
@@ -42,6 +47,7 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     port: int | None = None
     containers: tuple[str, ...] = ()
     is_declared: bool = False
+    other_ports: tuple[tuple[str, int], ...] = ()
 
     def __post_init__(self) -> None:
         for each in (self.id, self.service, self.project, *self.containers):
@@ -49,7 +55,24 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
         # No record may have a placeholder or a wildcard for Caddy. Other projects see the id as the name.
         if self.name != self.id and host_name(self.name) != self.name:
             raise Invalid(f"host name {self.name!r} has another spelling: write {host_name(self.name)}")
-        checks.in_range(self.port, 1, 65535, "port")
+        for number in (self.port, *dict(self.other_ports).values()):
+            checks.in_range(number, 1, 65535, "port")
+
+    @property
+    def asked_ports(self) -> dict[str, int | None]:
+        """The port of the service that each container asks for."""
+        return {**dict.fromkeys(self.containers, self.port), **dict(self.other_ports)}
+
+    def with_containers(self, asked: Mapping[str, int | None]) -> "HttpRoute":
+        """Return the route with these `asked_ports`. Its port stays while a container asks for it."""
+        port = self.port if not asked or self.port in asked.values() else asked[min(asked)]
+        others = tuple((id, each) for id, each in sorted(asked.items()) if each and each != port)
+        return replace(self, port=port, containers=tuple(sorted(asked)), other_ports=others)
+
+    def port_among(self, taking: Container[str]) -> int | None:
+        """Return the port that most of the containers ask for which are `taking` new connections."""
+        counts = Counter(port for id, port in self.asked_ports.items() if id in taking)
+        return max((self.port, *counts), key=counts.__getitem__)
 
 
 def host_name(text: str) -> str:

@@ -6,8 +6,6 @@ alloc/hostname/<name>    the claim of its host name, which is the same key in al
 
 from collections.abc import Iterator, Sequence
 
-from msgspec.structs import replace
-
 from plait.features.https.model import HttpRoute
 from plait.intent.commit.transactions import gone, updated
 from plait.intent.lookup.names import network_of_port
@@ -33,10 +31,10 @@ def _needs(route: HttpRoute) -> Iterator[str]:
 
 def _release(route: HttpRoute, deleted: str, revision: Revision) -> Sequence[Write]:
     """A route is deleted with its service, and a declared one also with its last container."""
-    others = tuple(each for each in route.containers if each != deleted)
+    others = {id: port for id, port in route.asked_ports.items() if id != deleted}
     if deleted == route.service or (route.is_declared and not others):
         return gone(records_of(route))
-    return updated(route, replace(route, containers=others), revision)[1]
+    return updated(route, route.with_containers(others), revision)[1]
 
 
 ROUTE = RecordKind(

@@ -8,8 +8,9 @@ from plait.features.https.records import ROUTE
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, Network, Port
+from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port
 from plait.model.policy import Group, Protocol
+from plait.model.reachability import not_lost
 from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import Store
@@ -25,11 +26,11 @@ async def proxies(store: Store) -> list[Port]:
 
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
-    """Return all routes, by project and name."""
+    """Return all routes, by project and name, and the proxies whose host is lost."""
     routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
     if not routes:
         return ()
-    has_proxy = bool(await proxies(store))
+    hosts = [each.host or "" for each in await proxies(store)]
     records = await read_all(store, {keys.service(each.service) for each in routes})
     services = {each.id: each for each in readable(Service, records)}
     filtered = await _filtered(store, list(services))
@@ -43,11 +44,26 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             problem = str(error)
         else:
             problem = await _denial(store, service, number) if service.id in filtered else ""
-        if not has_proxy:
+        if not hosts:
             problem = "no proxy serves it: run 'plait proxy setup' on the hosts that its DNS records name"
         condition, problems = ("failing", (problem,)) if problem else ("ok", ())
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
-    return tuple(found)
+    return (*found, *await _lost(store, hosts))
+
+
+async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
+    """Return the proxies on lost hosts. Only the operator can change the DNS records that name them.
+
+    A CA tries just the first address of each IP version, so other records don't save a challenge. Source:
+    boulder, va/http.go, newHTTPValidationTarget; pebble, va/va.go, fetchHTTP.
+    """
+    living = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    problem = (
+        "its host is lost, so requests and the CA's challenges fail there: "
+        "remove that host's addresses from the DNS records of all host names"
+    )
+    lost = (each for each in hosts if each not in living)
+    return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (problem,)) for each in lost]
 
 
 async def _filtered(store: Store, services: Sequence[str]) -> set[str]:

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from plait.features.https import label
 from plait.features.https.model import MAX_NAME, HttpRoute, host_name
+from plait.features.https.proxy.addresses import dialled_ports
 from plait.features.https.proxy.caddy_config import Target
 from plait.features.https.proxy.reloads import LINGERS_S, ORDER_TAKES_S, Reloads
 from plait.intent import Intent, Taken
@@ -103,6 +104,17 @@ def test_a_reload_waits_only_for_changes_that_close_nothing() -> None:
     assert reloads.sites(same_service, {"a.test"}, 1) == same_service
     assert reloads.sites({}, set(), 2) == one
     assert reloads.sites({}, set(), 2 + LINGERS_S) == {}
+
+
+def test_a_route_has_the_port_that_most_of_its_serving_containers_ask_for() -> None:
+    route = HttpRoute(id="r", name=NAME, service="s", port=80).with_containers({"a": 80, "b": 81, "c": 81})
+    assert [route.port_among(each) for each in ("", "a", "ab", "abc", "c")] == [80, 80, 80, 81, 81]
+    rest = route.with_containers({"b": 81, "c": 81})
+    assert (route.port, rest.port, rest.other_ports) == (80, 81, ())
+
+
+def test_names_of_one_service_get_distinct_ports_to_dial() -> None:
+    assert len(set(dialled_ports(f"{each}.test" for each in range(1000)).values())) == 1000
 
 
 def test_a_label_takes_urls() -> None:

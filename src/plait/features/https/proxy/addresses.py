@@ -8,6 +8,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_network
+from itertools import count
 
 from plait.model.services import Service
 
@@ -38,16 +39,32 @@ def aliases(services: Iterable[Service]) -> dict[str, str]:
     pending, contested, attempt = {each.id: each for each in services}, set[str](), 0
     while pending:
         proposed = {id: _alias(each, attempt) for id, each in pending.items()}
-        contested |= {alias for alias, count in Counter(proposed.values()).items() if count > 1}
+        contested |= {alias for alias, uses in Counter(proposed.values()).items() if uses > 1}
         taken = contested.union(found.values())
         found |= {id: alias for id, alias in proposed.items() if alias not in taken}
         pending, attempt = {id: each for id, each in pending.items() if id not in found}, attempt + 1
     return found
 
 
+def dialled_ports(names: Iterable[str]) -> dict[str, int]:
+    """Return a port of a service's alias for each of its host names.
+
+    The namespace translates it to the service's port. So that port changes without a reload, and a request
+    that Caddy tries again reaches the new one.
+    """
+    found: dict[str, int] = {}
+    for name in sorted(names):
+        numbers = (1 + _digest(f"{name} {attempt}") % 65535 for attempt in count())
+        found[name] = next(each for each in numbers if each not in found.values())
+    return found
+
+
+def _digest(text: str) -> int:
+    return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest())
+
+
 def _alias(service: Service, attempt: int) -> str:
     # The id separates two records with one name, which only a damaged store has.
     text = f"{service.network} {service.name}" if attempt == 0 else f"{service.id} {attempt}"
     prefix = ALIASES[6 if ":" in address_of(service) else 4]
-    number = int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest())
-    return str(prefix[1 + number % (prefix.num_addresses - 1)])
+    return str(prefix[1 + _digest(text) % (prefix.num_addresses - 1)])

@@ -33,7 +33,7 @@ _FORGEABLE = [
 
 
 class Target(NamedTuple):
-    """A service's alias and port."""
+    """A service's alias, and the port that Caddy dials there."""
 
     alias: str
     port: int
@@ -109,12 +109,15 @@ def _answer(status: int) -> Json:
 
 
 def _forward(target: Target, *, keeps_streams: bool) -> Json:
-    """The switch balances connections, so one that is kept alive would send requests to a drained backend."""
+    """The switch balances connections, so one that is kept alive would send requests to a drained backend.
+
+    While two releases have different ports, half of the backends may refuse, and each try takes a second.
+    """
     return {
         "handler": "reverse_proxy",
         "upstreams": [{"dial": str(target)}],
-        "transport": {"protocol": "http", "keep_alive": {"enabled": False}},
-        "load_balancing": {"try_duration": "5s"},
+        "transport": {"protocol": "http", "dial_timeout": "2500ms", "keep_alive": {"enabled": False}},
+        "load_balancing": {"try_duration": "10s"},
         "headers": {"request": {"set": {"X-Real-Ip": ["{http.request.remote.host}"]}, "delete": _FORGEABLE}},
     } | ({STREAMS_OUTLIVE_RELOAD: "24h"} if keeps_streams else {})
 

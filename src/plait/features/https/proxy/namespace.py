@@ -3,16 +3,18 @@
     leaving    SOURCE --> alias          becomes   the proxy's port --> the service, on its network's link
     arriving   the service --> the port  becomes   alias --> SOURCE
 
-Rule 1: the translation has no state, so it is the same after any restart, and equal addresses can't be mixed.
+Rule 1: this translation has no state, so it survives any restart, and equal addresses can't be mixed.
 Rule 2: nothing but a service's answers arrives from a network, and the namespace forwards nothing.
+Rule 3: the port that Caddy dials becomes the service's by DNAT, so a change of it moves only new connections.
 Source: nft(8), "payload statement".
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
+from plait.features.https.proxy.caddy_config import Target
 from plait.model.host_uplink import version_of
 from plait.net import namespaces, nftables
 from plait.net.host_uplink import link
@@ -31,6 +33,7 @@ _SETTINGS = {
     "ipv4/tcp_tw_reuse": "1",
     # At a reload Caddy closes its listening sockets, which would reset the connections in their queues.
     "ipv4/tcp_migrate_req": "1",
+    "netfilter/nf_conntrack_tcp_be_liberal": "1",
 }
 
 
@@ -46,11 +49,15 @@ class Upstream(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wiring:
-    """The desired state. `ends`: the settings of each interface. `peers`: the other proxies' addresses."""
+    """The desired state. `ends`: the settings of each interface. `peers`: the other proxies' addresses.
+
+    `ports`: the service's port for each target of Caddy's. Connections to other targets are dropped.
+    """
 
     ends: Mapping[str, End]
     upstreams: tuple[Upstream, ...] = ()
     peers: tuple[str, ...] = ()
+    ports: Mapping[Target, int] = field(default_factory=dict)
 
     def ruleset(self) -> str:
         """Return the script that replaces the namespace's table of nftables."""
@@ -62,7 +69,7 @@ class Wiring:
                 targets = ", ".join(f"{each.alias} : {each.address}" for each in own)
                 aliases = ", ".join(f'"{each.interface}" . {each.address} : {each.alias}' for each in own)
                 leaving.append(
-                    f"{ip} saddr set {ip} daddr map {{ {sources} }} "
+                    f"ct status dnat {ip} saddr set {ip} daddr map {{ {sources} }} "
                     f"{ip} daddr set {ip} daddr map {{ {targets} }} accept"
                 )
                 arriving.append(
@@ -73,9 +80,16 @@ class Wiring:
         arriving.append(f'iifname "{PUBLIC_INTERFACE}" accept')
         return nftables.script(
             "inet plait-proxy",
-            _chain("leaving", "postrouting", leaving),
-            _chain("arriving", "prerouting", arriving),
+            _chain("ports", "nat hook output priority -100", list(self._dnat())),
+            # The connection tracker must see only aliases, so both chains are on its far side.
+            _chain("leaving", "filter hook postrouting priority 200; policy drop", leaving),
+            _chain("arriving", "filter hook prerouting priority raw; policy drop", arriving),
         )
+
+    def _dnat(self) -> Iterator[str]:
+        for (alias, dialled), port in self.ports.items():
+            ip = _IP[version_of(alias)]
+            yield f"{ip} daddr {alias} tcp dport {dialled} dnat {ip} to {Target(alias, port)}"
 
     def routes(self) -> dict[str, str]:
         """Return the arguments of the route to each alias and peer. Without one, connections fail at once."""
@@ -135,4 +149,4 @@ def _routes(wiring: Wiring) -> Iterator[str]:
 
 
 def _chain(name: str, hook: str, rules: list[str]) -> str:
-    return f"chain {name} {{ type filter hook {hook} priority raw; policy drop; {'; '.join(rules)}; }}"
+    return f"chain {name} {{ type {'; '.join((hook, *rules))}; }}"

@@ -9,6 +9,7 @@ Rule 3: a network that refuses the proxy's port hinders no other.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from datetime import UTC, datetime
@@ -34,6 +35,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
 from plait.model.host_uplink import version_of
 from plait.model.services import Service
+from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.net import namespaces
 from plait.net.links import LinkUnusable
@@ -65,6 +67,7 @@ class Proxy:
         self._watched: set[Key] = set()
         """The keys of the view that have the services, and the other proxies."""
         self._sites: Sites | None = None
+        self._served_ports: Mapping[Target, int] = {}
         self._reloads = Reloads()
         self._certificates: dict[str, Validity | None] = {}
         self._checked_at = 0.0
@@ -154,6 +157,8 @@ class Proxy:
         routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
         ids = {each.service for each in routes}
         self._watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}
+        updating = (each.service for each in routes if each.other_ports)
+        self._watched |= {key for id in updating for key in (Key("backends", id), Key("healths", id))}
         services = list(readable(Service, await read_all(store, map(keys.service, ids))))
         aliases, upstreams, problems = addresses.aliases(services), [], []
         await self._ports.keep_only({PUBLIC_INTERFACE, *(interface_in(each.network) for each in services)})
@@ -169,13 +174,37 @@ class Proxy:
                 upstreams.append(Upstream(aliases[service.id], address, service.mac, interface, own[0]))
             else:
                 problems.append(f"port {attached.port.name!r} has no address to reach {address}: delete it")
-        wiring = Wiring(ends=ends, upstreams=tuple(sorted(upstreams)), peers=self._peers(public.port))
+        sites, ports = {}, {}
+        for route, service, target in _targets(routes, services, aliases):
+            sites[route.name] = target
+            if (port := self._port(route, service, self._served_ports.get(target))) is not None:
+                ports[target] = port
+        wiring = Wiring(
+            ends=ends, upstreams=tuple(sorted(upstreams)), peers=self._peers(public.port), ports=ports
+        )
         if wiring != self._wiring:
             await to_its_end(partial(namespace.apply, self._namespace, wiring))
             self._wiring = wiring
-        self._sites = dict(_sites(routes, services, aliases))
+        self._sites, self._served_ports = sites, ports
         self._sites_changed.set()
         return "; ".join(problems[:3])
+
+    def _port(self, route: HttpRoute, service: Service, former: int | None) -> int | None:
+        """Return the port of the service that gets a route's requests. `states.py` reports a missing one.
+
+        A route without a port keeps its `former` one when the service gains a second.
+        """
+        lens = Lens(self._site.engine.view)
+        taking = {
+            each.port
+            for each in (lens.backends(service.id) if route.other_ports else ())
+            if not each.is_draining
+            and ((health := lens.backend_health(service.id, each.port)) is None or health.is_alive)
+        }
+        for number in (route.port_among(taking), route.port or former):
+            with suppress(Invalid):
+                return port_of(service, number)
+        return None
 
     def _peers(self, own: Port) -> tuple[str, ...]:
         """Return the addresses of the other proxies."""
@@ -232,15 +261,18 @@ class Proxy:
         self._site.engine.components.set(COMPONENT, "; ".join(filter(None, self._problems.values())) or "ok")
 
 
-def _sites(
+def _targets(
     routes: Sequence[HttpRoute], services: Sequence[Service], aliases: Mapping[str, str]
-) -> Iterator[tuple[str, Target]]:
-    """Yield the routes whose service has their port. `states.py` reports the others."""
-    by_id = {each.id: each for each in services}
+) -> Iterator[tuple[HttpRoute, Service, Target]]:
+    """Yield each route of these services with its service, and with the target that Caddy dials."""
+    named: defaultdict[tuple[str, str], dict[str, HttpRoute]] = defaultdict(dict)
     for route in routes:
-        if (service := by_id.get(route.service)) is not None and service.project == route.project:
-            with suppress(Invalid):
-                yield host_name(route.name), Target(aliases[service.id], port_of(service, route.port))
+        with suppress(Invalid):
+            named[route.project, route.service][host_name(route.name)] = route
+    for service in services:
+        own = named[service.project, service.id]
+        for name, number in addresses.dialled_ports(own).items():
+            yield own[name], service, Target(aliases[service.id], number)
 
 
 def _is_fine(certificate: Validity | None) -> bool:
