@@ -19,6 +19,7 @@ all_trials() {
     a_host_is_shut_out
     docker_is_installed_later
     a_name_is_served_by_https
+    a_host_leaves_with_a_proxy_and_a_device
     a_database_is_closed
     a_backup_is_restored
     a_host_reboots
@@ -307,4 +308,34 @@ the_api_serves_another_machine() {
     on h2 <<<"export PLAIT_SERVER=192.0.2.11 PLAIT_CA=api.crt PLAIT_TOKEN=$token
         plait export | plait apply -f -; plait trace web-h2 web-h3 --live; plait observe --follow --for 2s"
     on h1 <<<'grep -c ana /var/lib/plait-api/audit.log; systemctl disable --now plait-api'
+}
+
+a_host_leaves_with_a_proxy_and_a_device() {
+    say "h4 gets a proxy and a device, leaves by force and is purged; then the cluster forgets it"
+    offer_caddy h4
+    on h4 <<END
+apt-get install ./plait_*.deb >/dev/null </dev/null
+plait cluster join $(token)
+plait proxy setup --ca https://$acme_host:14000/dir
+plait http create shop.example.com --service shop
+plait device add kim --network web --host h4 --host h1 >/dev/null
+END
+    refused h4 'plait cluster leave' 'ports'
+    on h4 <<'END'
+plait cluster leave --force
+apt-get purge plait </dev/null
+! { ip netns list; ip -br link; ss -Hltun; pgrep -a 'caddy|wireguard'; systemctl list-units --all; nft list tables
+    find /etc /run /var/lib -maxdepth 4 -name '*plait*' ! -path '/var/lib/dpkg/*'
+} | grep -E 'plait|caddy run|wireguard|wgd-|:(80|443|7953) '
+END
+    eventually h1 "plait status | grep 'its host is lost'"
+    on h1 <<'END'
+plait device set kim --host h1
+plait http delete shop.example.com
+plait port delete proxy-h4-web
+plait port delete --project plait proxy-h4
+plait host delete h4
+plait status --wait 60
+plait device delete kim
+END
 }

@@ -8,7 +8,7 @@ a_name_is_served_by_https() {
     local how_to=docs/how-to/https.md
     scripts/setup pebble:pebble openssl:openssl faketime:faketime
     start_pebble
-    offer_caddy
+    offer_caddy 'h1 h2'
     # The tutorial's shop has port 80 of every host.
     on h2 <<<'docker stop two'
     eventually h1 '! plait published | grep -w shop'
@@ -54,10 +54,10 @@ END
         -o "$place/pebble-root.crt" "https://$acme_host:15000/roots/0" --resolve $acme_host:15000:198.51.100.10
 }
 
-offer_caddy() { # Add this machine's release of the package to the hosts' repositories.
+offer_caddy() { # $1: hosts; add this machine's release of the package to their repositories
     mkdir -p "$place/caddy"
     (cd "$place/caddy" && apt-get -qq download caddy libnss3-tools libnss3 libnspr4 && tar cf ../site/caddy.tar ./*.deb)
-    on_each 'h1 h2' 'apt-get install curl >/dev/null </dev/null; curl -sO far.example/pebble.crt; cd /var/local/packages
+    on_each "$1" 'apt-get install curl >/dev/null </dev/null; curl -sO far.example/pebble.crt; cd /var/local/packages
         curl -s far.example/caddy.tar | tar x; apt-ftparchive packages . >Packages; apt-get update'
 }
 
