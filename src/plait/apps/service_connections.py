@@ -105,7 +105,9 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
         if service is None:
             continue
         versions = {":" in address for address in service.ips}
-        served = {(each.protocol, each.target) for each in backend.served(service)}
+        # A container keeps its open connections when a newer one has moved the service to other targets.
+        declared = () if backend.declared is None else backend.declared.ports
+        served = {(each.protocol, each.target) for each in (*backend.served(service), *declared)}
         for address in (each for each in backend.ips if (":" in each) in versions):
             ports_of.setdefault(address, set()).update(served)
     # See `address_backends.py`. These flows are above those of another tenant's endpoint with the address.

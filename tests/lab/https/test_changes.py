@@ -119,7 +119,7 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
 
 
 def test_releases_with_other_ports_lose_no_request_and_reload_no_proxy(stage: Stage) -> None:
-    """The service's own port changes, and then that release is taken back."""
+    """The container's port changes, then the service's, and then that release is taken back."""
     name, web, engine = stage.name(), stage.network(), stage.engines["h2"]
 
     def release(number: int, ports: str) -> None:
@@ -133,12 +133,23 @@ def test_releases_with_other_ports_lose_no_request_and_reload_no_proxy(stage: St
     release(0, "80:3000")
     with requests(stage, name) as answers:
         before = [each.reloads() for each in stage.proxies.values()]
-        for number, ports in enumerate(("5000", "80:3000")):
+        for number, ports in enumerate(("80:4000", "5000", "80:4000")):
             release(number + 1, ports)
             engine.docker("stop", f"v{number}")
             stage.wait_until_well()
     assert answers.keys() == {Answer(200, PAGE.decode())}
     assert [each.reloads() for each in stage.proxies.values()] == before
+
+
+def test_a_websocket_outlives_a_release_with_another_port(stage: Stage) -> None:
+    name, web = stage.name(), stage.network()
+    stage.run(web, "old", f"plait.http={name}:3000", port=None)
+    with stage.application("old", port=3000):
+        stage.browser.soon(name, stage.h1)
+        with websocket(stage, name) as opened:
+            stage.run(web, "new", f"plait.http={name}:4000", port=4000)
+            wait_until(lambda: stage.browser.soon(name, stage.h1) == PAGE.decode(), "the new one answers")
+            assert echoes(opened)
 
 
 def test_commands_change_the_port_of_a_service_and_lose_no_request(lab, stage: Stage) -> None:

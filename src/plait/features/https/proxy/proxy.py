@@ -196,10 +196,10 @@ class Proxy:
         """
         lens = Lens(self._site.engine.view)
         taking = {
-            each.port
+            each.key
             for each in (lens.backends(service.id) if route.other_ports else ())
             if not each.is_draining
-            and ((health := lens.backend_health(service.id, each.port)) is None or health.is_alive)
+            and ((health := lens.backend_health(service.id, each.key)) is None or health.is_alive)
         }
         for number in (route.port_among(taking), route.port or former):
             with suppress(Invalid):
