@@ -7,6 +7,7 @@ all_trials() {
     namespaces_are_connected
     the_api_serves_another_machine
     a_laptop_joins
+    web_h1_is_plugged_again
     package_installs_offline
     bad_joins
     a_cluster_of_one_comes_and_goes
@@ -19,6 +20,7 @@ all_trials() {
     a_host_is_shut_out
     docker_is_installed_later
     a_name_is_served_by_https
+    web_h1_is_plugged_again
     a_host_leaves_with_a_proxy_and_a_device
     a_database_is_closed
     a_backup_is_restored
@@ -81,6 +83,12 @@ namespaces_are_connected() {
     on h1 <<<'plait doctor'
     on h3 <<<'plait doctor'
     on h1 <<<'plait connectivity-test'
+}
+
+web_h1_is_plugged_again() { # The tutorial's namespace was made by hand, so a trial that reboots h1 loses it.
+    local page=docs/tutorial/namespaces.md
+    block $page $(($(grep -n '^name=web-' $page | cut -d: -f1) - 1)) | grep -v '^plait port create' | on h1
+    eventually h1 'ip netns exec web-h1 ping -c 1 -W 1 10.0.0.3'
 }
 
 package_installs_offline() {
