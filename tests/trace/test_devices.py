@@ -2,15 +2,17 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.trace.scenes import scene
+from tests.trace.scenes import routed_scene, scene
 from tests.trace.scenes.scene import A, B, R, S
 
 from plait.compile import compile_all
 from plait.features.devices.model import LINK_PREFIX
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
+from plait.flows.reasons import CONFINED
+from plait.flows.trace import Dropped
 from plait.model.addresses import HOST_MACS
-from plait.model.entities import Endpoint, Port
+from plait.model.entities import Endpoint, Network, Port
 from plait.model.view.records import Change
 
 
@@ -23,3 +25,15 @@ def test_only_packets_from_a_device_to_a_host_are_dropped(sender, target, passes
     macs = map(mac_number, (sender.mac, host.mac if target is R else target.mac))
     ping = packets.echo_request(*macs, sender.ip, target.ip)
     assert bool(scene.switch(compile_all(view)).trace(ping, sender.ofport).arrivals) == passes
+
+
+@pytest.mark.parametrize("physical", [None, "lan"])
+def test_a_router_takes_a_device_into_no_external_network(physical):
+    view, sender, target = routed_scene.world(), routed_scene.A, routed_scene.B
+    device = replace(view.get(Port, sender.name), device=f"{LINK_PREFIX}0a")
+    network = Network(id=target.network, name=target.network, vni=200, physical=physical)
+    view.apply([Change(Port, sender.name, device), Change(Network, network.id, network)])
+    macs = map(mac_number, (sender.mac, routed_scene.gateway_mac(sender.network, 4)))
+    ping = packets.echo_request(*macs, sender.ip, target.ip)
+    (end,) = scene.switch(compile_all(view)).trace(ping, sender.ofport).ends
+    assert (isinstance(end, Dropped) and end.reason == CONFINED) == bool(physical)

@@ -225,12 +225,20 @@ async def _completed(
 async def _refusal(store: Store, answer: WhyVerdict) -> str:
     """Return why a feature keeps one of the ends out of the connection; "" if none does."""
     passages = answer.there, *(each.there for each in (answer.served.choices if answer.served else ()))
-    is_external = answer.entering is not None or any(each is not None and each.leaving for each in passages)
+    is_external = answer.entering is not None or any(_is_external(answer.stored, each) for each in passages)
     for port in filter(None, (answer.source, answer.target)):
         for feature in features.DIAGNOSIS:
             if reason := await feature.refusal(store, port, is_external=is_external):
                 return reason
     return ""
+
+
+def _is_external(stored: Stored, passage: Passage | None) -> bool:
+    """Whether a passage leaves by an external network, or ends in one."""
+    if passage is None:
+        return False
+    ends = (stored.networks.get(id) for id, _ in passage.way.hops)
+    return passage.leaving is not None or any(each is not None and each.physical is not None for each in ends)
 
 
 def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str]) -> WhyVerdict:

@@ -104,6 +104,11 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         beside.exec("ip", "route", "replace", "default", "via", "10.0.0.1")
         connects(beside, GATEWAY[4])
         assert is_silent(eve.namespace, GATEWAY[4], 5432)
+        plait(lab, "service create outward --network web --port 5432 --address 10.0.0.200")
+        plait(lab, f"backend add outward {GATEWAY[4]}")
+        connects(beside, "10.0.0.200")
+        assert is_silent(eve.namespace, "10.0.0.200", 5432)
+        assert "is a device" in plait(lab, "why eve outward --port 5432", status=1).stdout
         assert is_silent(eve.namespace, mesh, 5432)
         with netns.inside(eve.namespace, socket.socket) as client:
             client.settimeout(1)

@@ -1,7 +1,7 @@
 """The flows that keep a device away from hosts and from the outside, whatever its rules allow.
 
     EXIT   from a device --> drop
-    L2     from a device, to the MAC of a host's own port --> drop
+    L2     from a device, to the MAC of a host's own port, or in an external network --> drop
 
 The namespace's routes can't do this alone: a host's own port is on the device's link, and the switch chooses
 a service's backend later. Both tables follow the load balancer and the routers.
@@ -13,6 +13,7 @@ from plait.features.devices.model import device_of
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import CONFINED_PRIORITY, Table
+from plait.flows.registers import NETWORK
 from plait.model.addresses import HOST_MACS
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
@@ -27,3 +28,6 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         return
     yield flow(Table.EXIT, CONFINED_PRIORITY, match(in_port=ofport), b"")
     yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, eth_dst=_HOSTS), b"")
+    for network in map(lens.network, lens.joined(port.network)):
+        if network is not None and network.physical is not None:
+            yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, **NETWORK.is_(network.vni)), b"")

@@ -222,3 +222,15 @@ def test_why_and_expectations_keep_a_device_from_a_host_that_has_no_rules(plait,
     ana.write_text(f"expect:\n- {{from: [ana], never: ['{target}:{number}']}}\n")
     done = plait("diff", "-f", str(ana))
     assert done.code == 0, done.out + done.err
+
+
+def test_why_keeps_a_device_out_of_an_external_network_that_a_router_joins(plait, ana):
+    for line in (
+        "network create lan --subnet 192.168.0.0/24 --physical lan",
+        "port create rack --network lan",
+        "router create r",
+        "router interface add r --network web",
+        "router interface add r --network lan",
+    ):
+        plait.ok(*line.split())
+    assert "nothing outside of Plait" in plait("why", "ana", "rack").out
