@@ -117,3 +117,26 @@ def test_subports_are_down_with_their_parent_and_move_with_it(
     machine.migrate("h3")
     wait_until(lambda: inner.reaches(other.v4), "the container has moved along")
     assert state() is PortState.UP
+
+
+@pytest.mark.slow
+def test_a_machine_moves_with_250_subports(
+    lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint, nest: Nest
+) -> None:
+    web, db = network(), network()
+    machine, other = endpoint(web, "h1"), endpoint(db, "h2")
+    parent = str(machine.record.port)
+    specs = [PortSpec(network=db.id, parent=parent, vlan=vlan, addresses=()) for vlan in range(100, 349)]
+    idle = lab.frontend.run(lambda intent: intent.ports.create_many(specs))
+    try:
+        last = nest(machine, db, 999)
+        last.configure()
+        wait_until(lambda: last.reaches(other.v4), "the container reaches another host")
+        lab.journal.plugged(vni=db.vni, mac=last.port.mac, at=lab.host("h3").address)
+        machine.migrate("h3")
+        wait_until(lambda: last.reaches(other.v4), "the container has moved along", timeout_s=60)
+        moved = lab.frontend.run(lambda intent: intent.ports.list(network=db.id, host="h3"))
+        assert len(moved) == 250
+        lab.frontend.run(lambda intent: intent.ports.wait_all_up(moved, timeout_s=60))
+    finally:
+        lab.frontend.run(lambda intent: intent.ports.delete_all(idle))

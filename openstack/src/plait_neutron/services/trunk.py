@@ -1,22 +1,14 @@
 """Trunks: more ports behind a machine's own, each with a VLAN tag."""
 
 from neutron.services.trunk.drivers import base
-from neutron_lib import exceptions
 from neutron_lib.api.definitions import portbindings
 from neutron_lib.callbacks import events, registry, resources
 from neutron_lib.context import get_admin_context
 from neutron_lib.plugins import directory
 from neutron_lib.services.trunk import constants
 
-from plait.intent.ports.port_spec import MAX_SUBPORTS
 from plait_neutron import sync
 from plait_neutron.kinds import claims
-
-
-class TooManySubports(exceptions.Conflict):
-    """Plait moves all subports of a machine in one commit."""
-
-    message = "Trunk %(trunk)s would have %(count)s subports, and %(most)s is the most: use another trunk."
 
 
 class PlaitTrunkDriver(base.DriverBase):
@@ -29,13 +21,6 @@ class PlaitTrunkDriver(base.DriverBase):
     @property
     def is_loaded(self) -> bool:
         return True
-
-    @registry.receives(resources.TRUNK, [events.PRECOMMIT_CREATE])
-    @registry.receives(resources.SUBPORTS, [events.PRECOMMIT_CREATE])
-    def _check(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
-        trunk = payload.latest_state
-        if len(trunk.sub_ports) > MAX_SUBPORTS:
-            raise TooManySubports(trunk=trunk.id, count=len(trunk.sub_ports), most=MAX_SUBPORTS)
 
     @registry.receives(resources.TRUNK, [events.AFTER_CREATE])
     @registry.receives(resources.SUBPORTS, [events.AFTER_CREATE, events.AFTER_DELETE])

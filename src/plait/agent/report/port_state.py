@@ -65,9 +65,9 @@ class PortEvaluator:
             return self._not_up(port, PortState.DOWN, disabled) if self._engine.is_in_step else None
         reason = self._device_problem(port)
         if port.parent is not None and reason is None and view.endpoint(port.parent) is None:
-            parent = view.get(Port, port.parent)
-            called = port.parent if parent is None else parent.name
-            return self._not_up(port, PortState.DOWN, f"its parent {called!r} is not plugged in, or disabled")
+            return self._not_up(
+                port, PortState.DOWN, _missing_parent(port.parent, view.get(Port, port.parent))
+            )
         if view.get(Attachment, id) is None:
             if reason is not None:
                 return self._not_up(port, PortState.ERROR, reason)
@@ -189,3 +189,9 @@ class PortEvaluator:
             port=port.id, host=self._engine.view.host, state=state, sequence=port.sequence, reason=reason
         )
         return PortVerdict(status, None)
+
+
+def _missing_parent(id: str, parent: Port | None) -> str:
+    if parent is None:
+        return f"its parent has left this host: 'plait port set {id} --host HOST' completes that move"
+    return f"its parent {parent.name!r} is not plugged in, or disabled"

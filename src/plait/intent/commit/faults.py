@@ -83,6 +83,9 @@ def _orphans(stored: Mapping[str, Item], things: list[Entity]) -> Iterator[str]:
         if isinstance(thing, Backend) and thing.port in ports and thing.ips != ports[thing.port].ips:
             has = ", ".join(ports[thing.port].ips)
             yield f"backend {thing.id} has the addresses {', '.join(thing.ips)}, but its port has {has}"
+        parent = ports.get(thing.parent or "") if isinstance(thing, Port) else None
+        if isinstance(thing, Port) and parent is not None and thing.host != parent.host:
+            yield f"subport {thing.id} is on host {thing.host}, but its parent {parent.id} on {parent.host}"
         for address in _inside(thing):
             port = ports.get(str(getattr(thing, "port", None)))
             if port is not None and address not in (*port.ips, *port.shared_ips):

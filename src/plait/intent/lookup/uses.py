@@ -165,6 +165,11 @@ def _refuse_lost(uses: Uses, port: Port, after: Port) -> None:
         )
 
 
+def count_users(id: str, found: Snapshot) -> int:
+    """Return the number of a port's uses in a reading of their keys, without its subports."""
+    return len(found.items) - len(_subports(id, found))
+
+
 def _records_of(id: str, found: Snapshot) -> Iterable[tuple[str, type[Entity]]]:
     """Yield the keys of the objects that use a port or service, each with its kind."""
     for key in found.items:

@@ -169,10 +169,7 @@ class PortCreation:
 
     async def _parents(self, drafts: Sequence[PortDraft]) -> Mapping[str, Parent]:
         refs = [draft.spec.parent for draft in drafts if draft.spec.parent is not None]
-        parents = {ref: await find_parent(self._store, self._project, ref) for ref in dict.fromkeys(refs)}
-        for ref, parent in parents.items():
-            parent.refuse_more(refs.count(ref))
-        return parents
+        return {ref: await find_parent(self._store, self._project, ref) for ref in dict.fromkeys(refs)}
 
     async def _placed(self, draft: PortDraft, port: Port, parents: Mapping[str, Parent]) -> Port:
         """Return the port where it is to be: behind its parent, if it has one. Raises Taken, Invalid."""
@@ -336,7 +333,7 @@ class _CommitSize:
         if spec.host is not None:
             self._compared.add(("host", spec.host))
         if spec.parent is not None:
-            self._compared |= {("parent", spec.parent), ("subports", spec.parent)}
+            self._compared.add(("parent", spec.parent))
         if spec.addresses is None or spec.subnets:
             self._searched.add(spec.network)
 

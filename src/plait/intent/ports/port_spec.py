@@ -19,7 +19,6 @@ MAX_GROUPS = 64
 MAX_POLICY_GROUPS = 16
 MAX_PAIRS = 16
 MAX_ALIASES = 16
-MAX_SUBPORTS = 24
 """Limit of one port: a change must fit into one commit with all claims before and after it."""
 
 

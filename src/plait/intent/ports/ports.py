@@ -29,7 +29,7 @@ from plait.intent.ports.port_spec import (
     plain,
 )
 from plait.intent.ports.port_status import port_statuses
-from plait.intent.ports.subports import carry_along, find_parent, refuse_own_place
+from plait.intent.ports.subports import carry_along, find_parent, follow, refuse_own_place
 from plait.intent.ports.waiting import wait_ports_up
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
@@ -199,7 +199,10 @@ class Ports(NamedObjects[Port]):
             last = after
             return plan_change(before, after, revision, *compares, writes=more_writes)
 
-        return await carry_out(self.store, make, f"port {ref!r}")
+        changed = await carry_out(self.store, make, f"port {ref!r}")
+        if "host" in settings and changed.parent is None:
+            await asyncio.shield(follow(self.store, changed))
+        return changed
 
     async def delete(self, ref: str) -> Port:
         """Remove a port and free all that it had. Raises NotFound."""
@@ -242,7 +245,6 @@ class Ports(NamedObjects[Port]):
         if ref is not None:
             refuse_own_place(settings, f"port {before.name!r}")
             parent = await find_parent(self.store, self.project, ref)
-            parent.refuse_more(parent.port.id != before.parent)
             vlan = settings.get("vlan", before.vlan)
             return await parent.adopt(self.store, after, vlan), parent.compares
         if "vlan" in settings:

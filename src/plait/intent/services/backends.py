@@ -16,6 +16,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_creat
 from plait.intent.errors import IntentError, NotFound, Stale, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.reading import ViewReader
+from plait.intent.lookup.uses import count_users
 from plait.intent.objects import InProject
 from plait.intent.services import backend_spec
 from plait.intent.services.backend_spec import BackendSpec, Slots
@@ -246,7 +247,7 @@ class Backends(InProject):
         return _Found(
             decode(Service, of.value),
             decode(Port, at.value),
-            len(uses.items),
+            count_users(port_id, uses),
             of_service.items,
             (KeyAt(of_key, of.revision), KeyAt(at_key, at.revision)),
             PrefixUnchanged(keys.backend.prefix(id), of_service.revision),

@@ -15,6 +15,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import refuse_older_agents
+from plait.intent.lookup.uses import count_users
 from plait.intent.services import backend_spec
 from plait.intent.services.backend_spec import BackendSpec, Slots
 from plait.model.checks import Invalid
@@ -164,7 +165,7 @@ class Replacing:
         items = await read_all(self._store, records.values())
         uses = await self._store.snapshots([keys.used.prefix(id) for id in ids])
         return {
-            id: (decode(Port, items[key].value), as_read(items, key), len(used.items))
+            id: (decode(Port, items[key].value), as_read(items, key), count_users(id, used))
             for (id, key), used in zip(records.items(), uses, strict=True)
             if key in items
         }

@@ -1,16 +1,20 @@
 """Subports: where they are, what they share with their parent, and what is refused."""
 
+import asyncio
+from collections import Counter
+
 import pytest
 from tests.unit.intent.conftest import Refused
 
-from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
+from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken, audit
 from plait.intent.errors import InUse
-from plait.intent.ports.port_spec import MAX_SUBPORTS
+from plait.intent.ports.subports import MOVED_AT_ONCE
+from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Port, PortState, PortStatus
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Put, StoreUnavailable
 from plait.store.memory import MemoryStore
 
 
@@ -31,7 +35,7 @@ async def test_a_subport_is_where_its_parent_is_and_moves_with_it(
     store: MemoryStore, intent: Intent, machine: Port
 ) -> None:
     made = await intent.ports.create_many([subport(f"c{n}", 100 + n, mac=machine.mac) for n in (1,)])
-    made += await intent.ports.create_many([subport(f"c{n}", 100 + n) for n in range(2, MAX_SUBPORTS + 1)])
+    made += await intent.ports.create_many([subport(f"c{n}", 100 + n) for n in range(2, MOVED_AT_ONCE + 1)])
     assert {(each.parent, each.host, each.device) for each in made} == {(machine.id, "h1", None)}
     status = PortStatus(port=made[0].id, host="h1", state=PortState.UP)
     await store.commit((), (Put(keys.status("h1", made[0].id), encode(status)),))
@@ -40,7 +44,7 @@ async def test_a_subport_is_where_its_parent_is_and_moves_with_it(
     moved = await intent.ports.list(network="db")
     assert {(each.host, each.sequence) for each in moved} == {("h2", 1)}
     found = (await store.snapshot(keys.bound.prefix("h2"))).items
-    assert len(found) == MAX_SUBPORTS + 1
+    assert len(found) == MOVED_AT_ONCE + 1
     assert len({item.revision for item in found.values()}) == 1, "all in one commit"
     assert found[keys.bound("h2", machine.id)].revision > revision
     assert (await intent.ports.statuses(moved)) == {}
@@ -91,12 +95,51 @@ async def test_what_can_not_be_is_refused_with_the_way_out(intent: Intent, refus
     await refused(ports.create_many(both), IntentError, "two of the requested ports want '8'")
 
 
-async def test_a_port_has_as_many_subports_as_can_move_with_it(intent: Intent) -> None:
-    many = [subport(f"c{n}", n) for n in range(1, MAX_SUBPORTS + 2)]
-    with pytest.raises(Invalid, match=f"{MAX_SUBPORTS} is the most: use another parent"):
-        await intent.ports.create_many(many)
-    assert len(await intent.ports.create_many(many[1:])) == MAX_SUBPORTS
-    await intent.ports.set("c2", vlan=1)
+async def hosts_of_subports(intent: Intent) -> Counter[str | None]:
+    return Counter(each.host for each in await intent.ports.list(network="db"))
+
+
+async def test_more_subports_than_fit_into_a_commit_follow_their_parent(intent: Intent) -> None:
+    await intent.ports.create_many([subport(f"c{n}", n) for n in range(1, 61)])
+    await intent.services.create(ServiceSpec(name="shop", network="web", ports=(parse_port("80"),)))
+    await intent.backends.add("shop", "vm1")
+    for host in ("h2", None, "h1"):
+        await intent.ports.set("vm1", host=host)
+        assert await hosts_of_subports(intent) == {host: 60}
+
+
+async def test_the_audit_finds_an_interrupted_move_and_repeating_it_completes_it(
+    store: MemoryStore, intent: Intent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await intent.ports.create_many([subport(f"c{n}", n) for n in range(1, MOVED_AT_ONCE + 2)])
+    commit = store.commit
+
+    async def only_one(*args):
+        monkeypatch.setattr(store, "commit", refuse)
+        return await commit(*args)
+
+    async def refuse(*args):
+        raise StoreUnavailable("the store is away")
+
+    monkeypatch.setattr(store, "commit", only_one)
+    with pytest.raises(StoreUnavailable):
+        await intent.ports.set("vm1", host="h2")
+    monkeypatch.undo()
+    (fault,) = await audit(store)
+    assert "is on host h1, but its parent" in fault
+    await intent.ports.set("vm1", host="h2")
+    assert await hosts_of_subports(intent) == {"h2": MOVED_AT_ONCE + 1}
+
+
+async def test_subports_end_where_their_parent_does_when_moves_and_creations_race(intent: Intent) -> None:
+    await intent.ports.create_many([subport(f"c{n}", n) for n in range(1, 51)])
+    outcomes = await asyncio.gather(
+        *(intent.ports.set("vm1", host=host) for host in ("h2", None, "h1")),
+        *(intent.ports.create(subport(f"d{n}", 100 + n // 2)) for n in range(6)),
+        return_exceptions=True,
+    )
+    assert [type(each) for each in outcomes if not isinstance(each, Port)] == [Taken] * 3
+    assert await hosts_of_subports(intent) == {(await intent.ports.get("vm1")).host: 53}
 
 
 async def test_a_parent_goes_with_all_its_subports_in_one_request(intent: Intent, machine: Port) -> None:
