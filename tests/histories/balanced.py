@@ -15,6 +15,7 @@ SERVICES = ("v1", "v2")
 NETWORKS = ("n1", "n2")
 BACKENDS = ("p1", "p2", "p3", "p4")
 ADDRESSES = (("10.0.0.200",), ("fd00::c8",), ("10.0.0.200", "fd00::c8"))
+BY_ADDRESS = (("10.0.0.1",), ("10.0.1.1", "fd00::1"), ("192.0.2.7", "2001:db8:7::7"))
 PORTS = (
     ServicePort(Protocol.TCP, 80, 8080),
     ServicePort(Protocol.UDP, 53, 53),
@@ -37,6 +38,7 @@ def service(draw: st.DrawFn) -> tuple[str, Service]:
         addresses=tuple(FixedAddress("s", each) for each in draw(st.sampled_from(ADDRESSES))),
         ports=tuple(draw(st.lists(st.sampled_from(PORTS), max_size=3, unique=True))),
         affinity=draw(st.sampled_from(tuple(Affinity))),
+        is_local=draw(st.booleans()),
         health=draw(st.sampled_from([None, HealthCheck(Check.TCP)])),
     )
 
@@ -44,11 +46,13 @@ def service(draw: st.DrawFn) -> tuple[str, Service]:
 @st.composite
 def backend(draw: st.DrawFn) -> tuple[str, Backend]:
     slots = draw(st.lists(st.integers(0, 3), min_size=1, max_size=2, unique=True))
+    port = draw(st.sampled_from((*BACKENDS, None)))
     backend = Backend(
         service=draw(_services),
-        port=draw(st.sampled_from(BACKENDS)),
-        network=draw(st.sampled_from(NETWORKS)),
-        ips=draw(_ips),
+        port=port,
+        network=None if port is None else draw(st.sampled_from(NETWORKS)),
+        ips=draw(st.sampled_from(BY_ADDRESS) if port is None else _ips),
+        ports=draw(st.sampled_from((None, None, (), (ServicePort(Protocol.UDP, 53, 5300), PORTS[0])))),
         slots=tuple(slots),
         is_draining=draw(st.booleans()),
     )

@@ -2,16 +2,19 @@
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from tests.support.tiers import sized
 from tests.trace.scenes.outside_scene import EXIT_MAC, EXITS, UPLINK, VTEPS, A, B, Inside, view_of
 from tests.trace.scenes.scene import known
+from tests.trace.test_backends import MACHINE, at, routed_by
 from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
 from plait.compile import Compiler, compile_all
 from plait.model.entities import FixedAddress, LiveHost, Network
 from plait.model.external import HostSnatAddresses, RouterGateway
+from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.services import BackendHealth
+from plait.model.services import BackendHealth, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Number, Uplinks, ViewRecord
 from plait.model.view.view import SHARED_ZONE
@@ -39,10 +42,13 @@ def health(port: str, *, is_alive: bool) -> BackendHealth:
 
 
 CHANGES = [
-    *of(SHOP),
     *of(PUBLISHED),
     *of(backend(A, 0), backend(A, 0, is_draining=True), backend(A, 2)),
     *of(backend(B, 1), backend(B, 1, is_draining=True), backend(B, 3)),
+    *of(at(*MACHINE, slot=4), replace(at(*MACHINE), ports=(ServicePort(Protocol.TCP, 80, 9000),))),
+    *of(at(A.ip, slot=5)),
+    *of(SHOP, replace(SHOP, is_local=True)),
+    *of(routed_by(A)),
     *of(health("a", is_alive=False), health("a", is_alive=True)),
     *of(exit_of("h1")),
     *of(Uplinks((("wan", UPLINK),))),

@@ -117,6 +117,15 @@ def test_a_backend_that_drains_keeps_its_connections_and_gets_no_others(
 
 
 @both
+def test_a_connection_gets_another_backend_when_the_highest_slot_is_gone(version: int) -> None:
+    hosts, after = hosts_with(backend(B, 1)), hosts_with(backend(A, 0))
+    asking = from_outside(EXIT_MAC["h1"], tcp(of(version, CLIENT), 5000, of(version, EXITS["h1"]), 8088))
+    arrived(hosts.sent("h1", UPLINK, asking)[1], B)
+    after.trackers = hosts.trackers
+    arrived(after.sent("h1", UPLINK, asking)[1], A)
+
+
+@both
 @pytest.mark.parametrize("entry", ["h1", "h2"])
 @pytest.mark.parametrize("draining", [(), (A,), (A, B)])
 def test_a_client_gets_an_error_when_there_is_no_backend(

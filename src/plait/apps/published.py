@@ -22,7 +22,7 @@ A service's published port: where packets come in a backend is chosen, as for a 
 
 A backend by address has no host that could send its answers back, so this host translates both ends:
 
-    ENTER_SLOT         to the backend, in a zone for all of them; from this host's SNAT address --> LEAVE
+    ENTER_SLOT         to the backend, in a zone for all of them; from the published address --> LEAVE
     ENTER_BACKEND      its answer, by the SNAT connection --> from the published port --> LEAVE
 
 So it gets connections only if routers send its address to the same external network.
@@ -43,8 +43,7 @@ from typing import NamedTuple
 
 from plait.apps import address_backends, nat_exceptions
 from plait.apps.balance import Target, dealt, hashed, is_living, second_choice, taking_of, target_of
-from plait.apps.egress import outside
-from plait.apps.external import ANSWERED_MAC, CAME_BACK_IN, CAME_BY_TUNNEL, is_guarded
+from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivered, going_into, inside
 from plait.apps.nat_exceptions import link_of
@@ -63,14 +62,28 @@ from plait.model.policy import Protocol
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.openflow.actions import apply, clone, ct, dec_ttl, goto, instructions, move, nat, set_field
+from plait.wire.openflow.actions import (
+    CONTROLLER,
+    apply,
+    clone,
+    ct,
+    dec_ttl,
+    goto,
+    instructions,
+    move,
+    nat,
+    set_field,
+)
 from plait.wire.openflow.oxm import Value, match
 
 _MARK_BYTES = 5
 _CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
 """The lower half of the mark is a slot of the connection's backend."""
 _TO_ADDRESS = 1 << 19
-"""In the mark of a connection with this host's SNAT address: it leads from a published port to a backend."""
+"""In the mark of an SNAT connection: it leads from a published port to a backend."""
+_FORGET_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
+"""A switch sends no packet back out of its in_port. Open vSwitch drops a packet of the agent's that passes a
+tracker with the port 0, because it can't find the packet's bridge."""
 
 
 def publication(lens: Lens, id: str) -> Iterator[Flow]:
@@ -203,6 +216,14 @@ class _PublishedService(NamedTuple):
             if (target := target_of(backend, address, self.port)) is not None:
                 yield backend, target
 
+    def receiver(
+        self, lens: Lens, backend: Backend, target: Target, front: str
+    ) -> _Receiver | _AddressReceiver | None:
+        """Return the path to a backend from the published address `front`; None while there is none."""
+        if backend.port is None:
+            return self._at_address(lens, target, front)
+        return self.at_endpoint(lens, backend.port, target)
+
     def at_endpoint(self, lens: Lens, port: str, target: Target) -> _Receiver | None:
         """Return a backend with a port, if its endpoint is known."""
         of, endpoint = self.publication, lens.endpoint(port)
@@ -213,26 +234,26 @@ class _PublishedService(NamedTuple):
             else _Receiver(self.external, endpoint, target.address, target.port, mark)
         )
 
-    def at_address(self, lens: Lens, target: Target) -> _AddressReceiver | None:
-        """Return a backend by address, if this host may send to it."""
-        external, here = self.external, outside(lens, self.external.id)
-        source = None if here is None else here.exit.address(version_of(target.address))
+    def _at_address(self, lens: Lens, target: Target, source: str) -> _AddressReceiver | None:
+        """Return a backend by address, if this host may send to it from `source`, the published address."""
+        external, floating = self.external, self.publication.floating
+        shared = None if floating is None else lens.floating(floating)
+        snat_zone = lens.shared_zone(f"exit/{external.id}" if shared is None else f"router/{shared.router}")
+        zone = lens.shared_zone(f"translated/{external.id}")
         router = address_backends.leaves_by(lens, self.service, target.address, external)
-        zone, exit_zone = (lens.shared_zone(f"{each}/{external.id}") for each in ("translated", "exit"))
-        if source is None or router is None or zone is None or exit_zone is None:
+        if router is None or zone is None or snat_zone is None:
             return None
         if is_guarded(lens, external, self.port.protocol, target.address, target.port):
             return None
-        first_port, last_port = lens.snat_ports(external.id)
-        as_host = nat("src", first=packed(source), first_port=first_port, last_port=last_port)
+        first_port, last_port = lens.snat_ports(external.id, floating)
+        snat = nat("src", first=packed(source), first_port=first_port, last_port=last_port)
         return _AddressReceiver(
             dec_ttl()
             + NETWORK.set(external.vni)
             + ROUTER.set(router.vni)
-            # A switch sends no packet back out of its in_port.
-            + set_field("in_port", CAME_BACK_IN)
+            + _FORGET_IN_PORT
             + ct(nat("dst", first=packed(target.address), first_port=target.port), commit=True, zone=zone)
-            + ct(set_field("ct_mark", _TO_ADDRESS), as_host, commit=True, zone=exit_zone, table=Table.LEAVE)
+            + ct(set_field("ct_mark", _TO_ADDRESS), snat, commit=True, zone=snat_zone, table=Table.LEAVE)
         )
 
 
@@ -292,7 +313,7 @@ def _answers_of_addresses(lens: Lens, external: Network, version: int, zone: int
     if translated is None:
         return
     marked = {**NETWORK.is_(external.vni), "eth_type": ETH_TYPES[version], "ct_mark": _TO_ADDRESS}
-    back = set_field("in_port", CAME_BACK_IN) + ct(nat(), zone=translated)
+    back = _FORGET_IN_PORT + ct(nat(), zone=translated)
     yield flow(Table.ENTER_BACKEND, 110, match(**marked), apply(back, ct(zone=zone, table=Table.LEAVE)))
     accepted = ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE)
     yield flow(Table.ENTER_BACKEND, 111, match(**marked, **SYN_ACK), apply(back, accepted))
@@ -313,11 +334,7 @@ def _chosen(
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
     yield flow(Table.ENTER_BACKEND, 300, match(**of_port, **_CHOSEN), by_mark)
     receivers = [
-        (
-            each,
-            to,
-            published.at_endpoint(lens, each.port, to) if each.port else published.at_address(lens, to),
-        )
+        (each, to, published.receiver(lens, each, to, address))
         for each, to in published.targets(lens, address)
     ]
     reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
@@ -340,7 +357,8 @@ def _chosen(
                 yield flow(Table.ENTER_SLOT, 100, match(**of_slot), way)
             elif keeps_connections and receiver and (way := receiver.path(lens)) is not None:
                 yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN), way)
-    if by_slot and None in by_slot:
+    # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
+    if by_slot:
         others = second_choice(published.service, by_slot)
         for priority, which, choice in _choices(published.service, len(others), basis=1):
             again = instructions(apply(choice), goto(Table.ENTER_OTHER_SLOT))

@@ -165,6 +165,12 @@ class ServiceCheck:
         return BackendChoice(state=state, attempt=onward, arrival=arrival, reason=reason)
 
 
+def backend_addresses(stored: Stored, service: Service, like: str) -> list[str]:
+    """Return the addresses of a service's backends by address, in the IP version of `like`."""
+    own = (each for each in stored.backends if each.service == service.id and each.port is None)
+    return [address for each in own if (address := each.address(version_of(like))) is not None]
+
+
 def _led(
     state: ServiceState, attempt: Attempt, check: Callable[[BackendState, Attempt], BackendChoice]
 ) -> Served:

@@ -20,8 +20,9 @@ from plait.diagnose.connection import first_packet
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.path import Departure, Path, address_of
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
+from plait.diagnose.service import backend_addresses
 from plait.diagnose.targets import Target, no_common_version
-from plait.diagnose.to_outside import external_subnet, leave, same_family
+from plait.diagnose.to_outside import Leaving, external_subnet, leave, same_family
 from plait.diagnose.tracing import (
     MAC_OUTSIDE,
     Probe,
@@ -33,7 +34,6 @@ from plait.diagnose.tracing import (
 )
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
-from plait.flows.connection import ANSWER
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
@@ -72,6 +72,8 @@ async def trace(
     own = same_family(sender.ips, address) if address else None
     if resolved.service is not None:
         await records.service(resolved.service.id)
+        for each in backend_addresses(records.stored, resolved.service, address) if own else ():
+            await records.between(sender, own or "", each)
     elif own is not None and ip_address(address).is_multicast:
         await records.subscribers(sender)
     elif own is not None:
@@ -134,7 +136,12 @@ class _FromInside(Tracing):
             return self._send_to(multicast_mac(self._address), own)
         hop, way = self._check.places(self._source, own, self._address)
         if way.is_outside and self._target is None and self._service is None:
-            self._add_outside_neighbour(own, way)
+            leaving = self._add_outside_neighbour(own, self._address, way)
+            self.note(leaving.reason, leaving.note)
+        for each in backend_addresses(self._stored, self._service, own) if self._service else ():
+            onward = self._check.to_address(self._source, hop, each)
+            if onward.is_outside:
+                self._add_outside_neighbour(own, each, onward)
         if hop.reason or (hop.gateway is None and not hop.machine and self._is_elsewhere()):
             # Seen as a packet, too, so that it is sure that nothing gets through.
             if self._target is not None:
@@ -149,15 +156,15 @@ class _FromInside(Tracing):
             return ""
         return self._send_to(mac, own) or self._send_back(own)
 
-    def _add_outside_neighbour(self, own: str, way: PacketPath) -> None:
+    def _add_outside_neighbour(self, own: str, target: str, way: PacketPath) -> Leaving:
         """Give hosts a MAC for the next hop outside, because no record has it."""
         assert way.router is not None
         self._is_tracked = True
-        leaving = leave(self._stored, self._source, own, self._address, way.router)
+        leaving = leave(self._stored, self._source, own, target, way.router)
         gateway = way.router.gateway
         if gateway is not None and leaving.next_hop:
-            self._stored.neighbours = (Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE),)
-        self.note(leaving.reason, leaving.note)
+            self._stored.neighbours += (Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE),)
+        return leaving
 
     def _is_elsewhere(self) -> bool:
         return self._target is not None and self._target.network != self._source.network
@@ -264,18 +271,12 @@ class _FromInside(Tracing):
 
     def _answer_from_outside(self, departure: Departure) -> str:
         """Send the answer of an outside host to the packet that left."""
-        sent = departure.packet
-        seen_as = address_of(sent, "src")
         self.note(str(departure))
         if self._is_ours_outside:
-            again = f"plait trace --from-outside {seen_as} {self._address}"
+            again = f"plait trace --from-outside {address_of(departure.packet, 'src')} {self._address}"
             self.note(f"that address belongs to this cluster, so the packet enters again: see '{again}'")
             return ""
-        self._verdict.is_answered = False
-        answer = packets.answer(sent, sent.fields["eth_dst"], sent.fields["eth_src"])
-        what = f"answer {self._address} to {seen_as}, from outside"
-        path = self._send_in(departure.host, departure.physical, what, answer, ANSWER)
-        return self._came_back(path)
+        return self._came_back(self._answer_departed(departure))
 
     def _came_back(self, path: Path) -> str:
         """Return why no answer reached the sender from the address that it asked; "" if one did."""
@@ -322,8 +323,15 @@ class _FromOutside(Tracing):
         networks = (each for each in stored.networks.values() if each.physical is not None)
         self._external = next((each for each in networks if each.name == entering.network), None)
         self._gateway = "" if self._external is None else _gateway(stored, self._external, entering.client)
-        if self._external is not None and self._gateway:
-            stored.neighbours = (Neighbour(self._external.id, self._gateway, MAC_OUTSIDE),)
+        if self._external is not None:
+            service = verdict.service
+            backends = [] if service is None else backend_addresses(stored, service, entering.client)
+            hops = {_gateway(stored, self._external, each) for each in (entering.client, *backends)}
+            statics = (each for router in stored.routers.values() for each in router.routes if backends)
+            hops.update(hop for each in statics for hop in each.next_hops)
+            stored.neighbours = tuple(
+                Neighbour(self._external.id, each, MAC_OUTSIDE) for each in sorted(hops) if each
+            )
 
     def run(self) -> TraceVerdict:
         """Send the packet, then its answer."""
@@ -359,14 +367,14 @@ class _FromOutside(Tracing):
         if path.answer is not None:
             self._verdict.is_delivered = self._verdict.is_answered = True
             return ""
-        if not path.arrivals:
+        if not path.arrivals and not path.departures:
             return entering.reason or self._loss()
         self._verdict.is_delivered = True
         return self._answer(path)
 
     def _answer(self, sent: Path) -> str:
-        """Send what the endpoint answers to what it received."""
-        path = self._answer_received(sent)
+        """Send what the endpoint, or a backend outside, answers to what it received."""
+        path = self._answer_received(sent) if sent.arrivals else self._answer_departed(sent.departures[0])
         if isinstance(path, str):
             return path
         if not path.departures:

@@ -13,6 +13,7 @@ import msgspec
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.path import (
     Conditions,
+    Departure,
     Leg,
     Path,
     SimulatedHost,
@@ -315,6 +316,17 @@ class Tracing:
         if self._verdict.service is not None:
             self.note(f"sent to backend {answerer.name!r} ({own}): a hash decides which one it is")
         return self._send_answer(answerer, received, own, asker)
+
+    def _answer_departed(self, departure: Departure) -> Path:
+        """Send the answer of a machine outside to a packet that left."""
+        sent = departure.packet
+        own, asker = address_of(sent, "dst"), address_of(sent, "src")
+        if self._verdict.service is not None:
+            self.note(f"sent to backend {own}: a hash decides which one it is")
+        self._verdict.is_answered = False
+        answer = packets.answer(sent, sent.fields["eth_dst"], sent.fields["eth_src"])
+        what = f"answer {own} to {asker}, from outside"
+        return self._send_in(departure.host, departure.physical, what, answer, ANSWER)
 
     def _send_answer(self, answerer: Port, packet: Packet, own: str, asker: str) -> Path | str:
         """Send an endpoint's answer to a packet. Return its path, or the reason why it can't be sent."""

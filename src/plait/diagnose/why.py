@@ -15,7 +15,7 @@ from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
-from plait.diagnose.service import Served, ServiceCheck
+from plait.diagnose.service import Served, ServiceCheck, backend_addresses
 from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version, outside_name
 from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError, NotFound
@@ -284,8 +284,8 @@ async def _to_service(
     question = replace(question, to_address=wanted)
     attempt = _attempt(records.stored, sender, resolved, question)
     await records.service(service.id)
-    for each in [each for each in records.stored.backends if each.service == service.id and not each.port]:
-        if attempt is not None and (address := each.address(attempt.family)) is not None:
+    if attempt is not None:
+        for address in backend_addresses(records.stored, service, attempt.target):
             await records.between(sender, attempt.source, address)
     await records.outside()
     answer = WhyVerdict(

@@ -4,14 +4,20 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.fast_path.test_fast_path import STREAM_BYTES, counted
+from tests.lab.host_uplink.conftest import soon
+from tests.lab.host_uplink.servers import serving
 from tests.lab.outside.north_south import FAR, Tenant, floating, published
 from tests.lab.outside.ways import exit_of, external
 
+from plait.intent import Intent
+from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
+from plait.model.policy import Protocol
+from plait.model.services import ServicePort
 
 PORT = 5001
 
@@ -74,3 +80,26 @@ def test_a_connection_to_a_published_port_comes_in_past_the_switch(
     with published(lab, internet, inside, f"{PORT}:80"):
         wait_until(lambda: not lab.differences(), "hosts know the port")
         goes_past_the_switch(lab, lab.outside.far, inside.namespace, address, (inside.v4, 80))
+
+
+@pytest.mark.slow
+def test_a_connection_to_a_backend_outside_arrives_whole(lab: Lab, inside: Endpoint, family: int) -> None:
+    async def create(intent: Intent) -> str:
+        network = (await intent.ports.get(inside.record.port or "")).network
+        ports = (ServicePort(Protocol.TCP, PORT, 7000),)
+        service = await intent.services.create(ServiceSpec(name="shop", network=network, ports=ports))
+        await intent.backends.add("shop", FAR[family])
+        return service.ips[family == 6]
+
+    shop = lab.frontend.run(create)
+    try:
+        with serving(lab.outside.far, "far", 7000):
+            soon(inside.namespace, shop, PORT)
+        # The programs recognize a packet by an end that is not translated, so this one stays with the switch.
+        far = lab.outside.far
+        sending = TcpStream(
+            inside.namespace, far, shop, port=PORT, chunk_bytes=1 << 16, behind=(FAR[family], 7000)
+        ).start()
+        assert sending.wait_received(STREAM_BYTES, timeout_s=60) & sending.stop().whole
+    finally:
+        lab.frontend.run(lambda intent: intent.services.delete("shop"))

@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.host_uplink.conftest import soon
+from tests.lab.host_uplink.servers import serving
 from tests.lab.outside.north_south import (
     FAR,
     VERSIONS,
@@ -270,6 +272,30 @@ def test_a_port_of_a_floating_address_leads_to_a_service(lab: Lab, ends: list[En
                 return seen == names
 
             wait_until(meets_all, f"both of {names} answer")
+    finally:
+        lab.frontend.run(lambda intent: intent.services.delete("shop", cascade=True))
+
+
+@pytest.mark.slow
+def test_a_machine_outside_is_the_backend_of_endpoints_and_of_a_floating_address(
+    lab: Lab, ends: list[Endpoint], shared: str
+) -> None:
+    version = 6 if ":" in shared else 4
+
+    async def make(intent: Intent) -> str:
+        port = await intent.ports.get(ends[0].record.port or "")
+        ports = (ServicePort(Protocol.TCP, 80, 7000),)
+        service = await intent.services.create(ServiceSpec(name="shop", network=port.network, ports=ports))
+        await intent.backends.add("shop", FAR[version])
+        await intent.published.publish(parse_number("8090:80"), address=shared, service="shop")
+        return service.ips[version == 6]
+
+    shop = lab.frontend.run(make)
+    try:
+        with serving(lab.outside.far, "far", 7000):
+            for end in (ends[0], ends[2]):
+                assert soon(end.namespace, shop, 80).server == "far"
+            assert soon(lab.outside.far, shared, 8090).server == "far"
     finally:
         lab.frontend.run(lambda intent: intent.services.delete("shop", cascade=True))
 

@@ -5,12 +5,13 @@ import random
 import pytest
 from tests.support.tiers import sized
 
-from .test_why_services_and_outside import CLIENT, CLIENT6, id_of, say, world
+from .test_why_services_and_outside import CLIENT, CLIENT6, by_address, id_of, say, world
 
 __all__ = ["world"]
 
 PREFIXES, GROUPS = ("10.0.0.0/8", "198.51.100.0/24"), ("clients", "servers")
 FLOATING = "203.0.113.20"
+ADDRESSES = "192.0.2.7,2001:db8:7::7", "203.0.113.250", "10.0.0.2", "10.0.1.3,fd00:0:0:1::3"
 INSIDE = [
     *((sender, target, "80") for sender in "abcdo" for target in ("shop", "10.0.0.4", "fd00::4")),
     *((sender, target, "443") for sender in "abo" for target in (CLIENT, CLIENT6, FLOATING)),
@@ -38,6 +39,13 @@ def change(plait, rng: random.Random) -> str:
         "health": lambda: say(plait, port, is_alive=rng.random() < 0.5),
         "remove": lambda: plait("backend", "remove", "shop", port),
         "add": lambda: plait("backend", "add", "shop", rng.choice("abcd"), "--weight", rng.choice("123")),
+        "address": lambda: (
+            plait("service", "set", "shop", "--health", "none"),
+            plait("backend", "remove", "shop", *rng.sample("bcd", 2)),
+            plait("backend", "add", "shop", rng.choice(ADDRESSES)),
+        ),
+        "serve": lambda: plait("backend", "set", "shop", port, "--serve", "80:443"),
+        "local": lambda: plait("service", "set", "shop", rng.choice(("--local", "--no-local"))),
         "let in": lambda: plait("rule", "add", "servers", "--cidr", rng.choice(PREFIXES)),
         "hold": lambda: plait(
             "rule", "add", "clients", "--egress", "--deny", "--name", rule, "--protocol", "tcp",
@@ -89,3 +97,17 @@ def test_both_say_the_same(world, seed) -> None:
             delivered.append(traced.code == 0)
             assert answer["passes"] == (traced.code == 0), (done, ends, number, answer["reason"], traced.out)
     assert {True, False} <= set(delivered), "nothing was put to the test"
+
+
+@pytest.mark.parametrize("backend", ADDRESSES)
+def test_both_follow_a_backend_by_address(world, backend) -> None:
+    by_address(world, backend)
+    world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
+    for ends, number, passes in (
+        (("a", "shop"), "80", True),
+        (("--from-outside", CLIENT, "203.0.113.101"), "8080", not backend.startswith("10.")),
+    ):
+        traced = world("trace", *ends, "--tcp", number)
+        assert (world("why", *ends, "--port", number).code == 0, traced.code == 0) == (passes, passes), (
+            traced.out
+        )

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar, cast
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, snat_ports
+from plait.model.external import AT_FLOATING, FloatingAddress, HostSnatAddresses, Publication, snat_ports
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
@@ -415,10 +415,10 @@ class Lens:
         self.reads.add(Key("publishes", network))
         return bool(self._view.members("publications", network))
 
-    def snat_ports(self, network: str) -> tuple[int, int]:
-        """The first and last source port for SNAT to this host's address on the external network."""
+    def snat_ports(self, network: str, floating: str | None = None) -> tuple[int, int]:
+        """The first and last source port for SNAT to this host's external address, or to a floating IP."""
         published: set[int] = set()
-        for holder in ("*", self._view.host):
+        for holder in ("*", self._view.host) if floating is None else (f"{AT_FLOATING}{floating}",):
             members = self.members("published high", f"{network}/{holder}").values()
             published.update(each.number for each in members if isinstance(each, Publication))
         return snat_ports(published)

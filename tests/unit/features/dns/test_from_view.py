@@ -124,6 +124,13 @@ def test_a_backend_is_one_of_the_tasks_as_long_as_it_gets_connections(fed: Feed)
     assert backends(fed) == ()
 
 
+def test_a_backend_by_address_is_a_task_until_it_drains(fed: Feed) -> None:
+    for is_draining in (False, True):
+        machine = Backend(service="s", ips=("192.0.2.7",), slots=(5,), is_draining=is_draining)
+        fed.change(Backend, machine.id, machine)
+        assert ("192.0.2.7" in backends(fed)) is not is_draining
+
+
 def test_a_backend_on_an_unattended_host_is_a_task_only_if_no_other_one_is(fed: Feed) -> None:
     fed.change(LiveHost, "h2", LiveHost(name="h2", vtep="172.16.0.2", is_unattended=True))
     assert backends(fed) == ("10.0.0.2",)
