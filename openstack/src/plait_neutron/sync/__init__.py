@@ -8,7 +8,6 @@ problems.py  disagreements, for `plait status`
 queue.py     objects to settle, and when to try again
 worker.py    the thread that does all this in each process
 vnis.py      the VNIs that Neutron does not allocate
-election.py  the leader election among the processes of all servers
 
 Every function here may be called from any thread, and returns at once.
 """

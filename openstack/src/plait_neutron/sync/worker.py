@@ -14,12 +14,12 @@ from oslo_config import cfg
 
 from plait.intent import Intent
 from plait.retry import Retry
-from plait.store.api import Store, StoreError
+from plait.store.api import LeaseLost, Store, StoreError
+from plait.store.election import Election
 from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store
 from plait_neutron.sync import vnis
 from plait_neutron.sync.audit import Audit
-from plait_neutron.sync.election import Election
 from plait_neutron.sync.kind import Kind, Ref
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.problems import Note, Problems
@@ -79,9 +79,22 @@ class Worker:
             async with asyncio.TaskGroup() as group:
                 group.create_task(problems.run())
                 group.create_task(self._settle_changes(settler, group))
-                group.create_task(self._election.run(lambda: self._do_duties(settler)))
+                group.create_task(self._lead(self._election, settler))
         finally:
             self._loop = None
+
+    async def _lead(self, election: Election, settler: Settler) -> None:
+        """Do the duties whenever this process is elected; for ever."""
+
+        async def work(_: object) -> None:
+            log.info("this process compares Neutron with Plait for all servers")
+            await self._do_duties(settler)
+
+        while True:
+            try:
+                await election.lead(work)
+            except* LeaseLost:
+                log.info("the store was unavailable for too long: another process may be elected")
 
     def settler(self, store: Store, neutron: Neutron, problems: Problems | None = None) -> Settler:
         """Return a settler of all kinds."""

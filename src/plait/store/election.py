@@ -1,20 +1,26 @@
-"""Leader election: one process of all servers runs the audits and duties; another takes over when it ends."""
+"""Leader election: one of many processes does a work, and another takes over when that one ends."""
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing
+from typing import NamedTuple
 
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import ABSENT, Committed, KeyAt, LeaseLost, Put, Store, StoreError
+from plait.store.api import ABSENT, Committed, KeyAt, LeaseId, LeaseLost, Put, Store, StoreError
 from plait.store.follow import Changes, Full, Unavailable, follow
 from plait.store.lease import LeaseKeeper
-
-log = logging.getLogger(__name__)
+from plait.tasks import until_one_ends
 
 TTL_S = 5.0
 """How long there is no leader after the leader was killed."""
+
+
+class Term(NamedTuple):
+    """One leader's time in office: `fence` holds and `lease` lives until it ends."""
+
+    fence: KeyAt
+    lease: LeaseId
 
 
 class Election:
@@ -26,21 +32,18 @@ class Election:
         self._lease = LeaseKeeper(store, TTL_S)
         self.is_store_away = False
 
-    async def run(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
-        """Run `work`, which never ends, whenever this process is elected; for ever."""
-        while True:
-            await self._win()
-            log.info("this process compares Neutron with Plait for all servers")
-            try:
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(self._keep())
-                    group.create_task(work())
-            except* LeaseLost:
-                log.info("the store was away for too long: another process may be elected")
-            finally:
-                await self._lease.release(within_s=1.0)
+    async def lead(self, work: Callable[[Term], Coroutine[None, None, None]]) -> None:
+        """Wait until this process is elected, run `work`, and resign.
 
-    async def _win(self) -> None:
+        Raises the errors of `work`, and LeaseLost if the store was unavailable for too long.
+        """
+        term = await self._win()
+        try:
+            await until_one_ends(self._keep(), work(term))
+        finally:
+            await self._lease.release(within_s=1.0)
+
+    async def _win(self) -> Term:
         retry = Retry()
         while True:
             await self._until_vacant()
@@ -48,7 +51,7 @@ class Election:
                 lease = await self._lease.grant()
                 claim = await self._store.commit([KeyAt(self._key, ABSENT)], [Put(self._key, b"", lease)])
                 if isinstance(claim, Committed):
-                    return
+                    return Term(KeyAt(self._key, claim.revision), lease)
             except StoreError:
                 self.is_store_away = True
                 await retry.pause()
