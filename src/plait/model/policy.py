@@ -20,6 +20,8 @@ GROUPS_CONTAINERS = "groups containers"
 """The ability of an agent to put its containers into the groups that name them."""
 PERSONAL = "port-"
 """Prefix of the id of a port's own security group; the port's id follows."""
+KUBERNETES = "k8s."
+"""Prefix of the names of the groups and published ports that plait-kubernetes owns."""
 CLOSED = "plait-closed"
 """The name of the security group that closes ports until their filter is known."""
 
@@ -345,13 +347,14 @@ def domain_set(group: str, domain: str) -> str:
 
 
 class AddressGroup(Titled, frozen=True, kw_only=True, gc=False):
-    """A named set of prefixes; each prefix is an `AddressEntry`."""
+    """A named set of prefixes; each prefix is an `AddressEntry`. `barrier`: as in `Group`, for entries."""
 
     kind: ClassVar[str] = "address group"
 
     id: str
     name: str
     project: str = DEFAULT_PROJECT
+    barrier: int = 0
 
 
 class AddressEntry(Entity, frozen=True, kw_only=True, gc=False):

@@ -150,7 +150,7 @@ _CORE = (
     RecordKind(keys.rule.pattern, INTENT | BUNDLED, Rule,
                derived=relations.of_rule, needs=relations.rule_needs, view_id="{id}", view_set="rules"),
     RecordKind(keys.address_group.pattern, INTENT | BUNDLED, AddressGroup,
-               names="address-group", command="addresses"),
+               names="address-group", command="addresses", view_id="{id}"),
     RecordKind(keys.entry.pattern, INTENT | BUNDLED, AddressEntry,
                needs=refers_to(keys.address_group("{group}")),
                view_id="{group}/{prefix}", view_set="entries"),

@@ -261,10 +261,10 @@ class GroupSource(Source):
 
 
 class AddressesSource(Source):
-    """The entries of an address group."""
+    """An address group with its entries."""
 
     kind = "address group"
-    prefix_of = keys.entry.prefix
+    prefix_of = keys.address_group.folder
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:

@@ -5,13 +5,14 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
-from tests.lab.policy.conftest import MakeGroup
+from tests.lab.policy.conftest import MakeAddressGroup, MakeGroup
 from tests.unit.manifest.stores import apply, export
 
 from plait.intent import Intent
-from plait.intent.policy.barriers import wait_for_members
+from plait.intent.policy.barriers import wait_for_entries, wait_for_members
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
+from plait.model.policy import Direction
 
 pytestmark = pytest.mark.slow
 
@@ -60,3 +61,24 @@ def test_hosts_confirm_a_barrier_only_with_the_memberships_that_it_awaits(
         assert await late(timeout_s=20) == set()
 
     lab.frontend.run(work)
+
+
+def test_only_hosts_that_use_an_address_group_confirm_its_entries(
+    lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, addresses: MakeAddressGroup
+) -> None:
+    of, entries, guarded = network(), addresses(), group()
+    client, server = endpoint(of, "h1"), endpoint(of, "h2", groups=(guarded.id,))
+    lab.frontend.run(lambda intent: intent.rules.add(guarded.id, Direction.INGRESS, address_group=entries.id))
+
+    async def late(intent: Intent, host: str, timeout_s: float) -> set[str]:
+        return await wait_for_entries(intent.store, intent.project, {entries.id: [host]}, timeout_s=timeout_s)
+
+    for change in ("add", "remove") * 5:
+        lab.frontend.run(
+            lambda intent, change=change: getattr(intent.address_groups, change)(entries.id, [client.v4])
+        )
+        assert lab.frontend.run(partial(late, host="h2", timeout_s=20)) == set()
+        assert (f"nw_src={client.v4} actions=conjunction" in "".join(server.host.switch.flows())) == (
+            change == "add"
+        )
+    assert lab.frontend.run(partial(late, host="h1", timeout_s=0.5)) == {"h1"}

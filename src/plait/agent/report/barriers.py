@@ -1,4 +1,5 @@
-"""Confirm the barriers of security groups, for commands that wait; see intent/policy/barriers.py.
+"""Confirm the barriers of security groups and address groups, for callers that wait; see
+intent/policy/barriers.py.
 
     a group's barrier enters the view --> the switch has all flows --> its cache follows --> `Health.barriers`
 
@@ -17,7 +18,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, Parts, Turn
 from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
-from plait.model.policy import Group
+from plait.model.policy import AddressGroup, Group
 from plait.model.view.records import Key
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
@@ -51,7 +52,7 @@ class BarrierReport(Part):
         self._on_confirmed = on_confirmed
         self._early = {group.id: group for group in engine.view.all(Group) if group.barrier}
         """The security groups whose barriers rule 2 holds back."""
-        self._wanted: dict[str, int] = {}
+        self._wanted = {each.id: each.barrier for each in engine.view.all(AddressGroup) if each.barrier}
         self._admit()
         self._confirmed: dict[str, int] = {}
         self._wake = asyncio.Event()
@@ -93,6 +94,12 @@ class BarrierReport(Part):
                 self._early[id] = group
             else:
                 self._early.pop(id, None)
+                self._wanted.pop(id, None)
+        for id in (key.id for key in dirty if key.kind == "address group"):
+            addresses = self._engine.view.get(AddressGroup, id)
+            if addresses is not None and addresses.barrier:
+                self._wanted[id] = addresses.barrier
+            else:
                 self._wanted.pop(id, None)
         self._admit()
         self.confirmed()

@@ -5,12 +5,13 @@ changes of rules when it reads the new number. It repeats the number in `Health.
 Members reach an agent through other watches, so a caller that waits for them lists them in `Group.awaited`.
 
 Announcements have no order with the records of the store, so a host confirms only when it knows those
-members.
+members. An address group has a barrier of its own, because one watch has it and its entries.
 """
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
+from typing import TypeVar
 
 import msgspec
 
@@ -19,7 +20,7 @@ from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
 from plait.model.codec import decode
 from plait.model.entities import CONFIRMS, Health, LiveHost, Port
-from plait.model.policy import Group, Memberships
+from plait.model.policy import AddressGroup, Group, Memberships
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow
@@ -29,13 +30,15 @@ MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
 _CHANGES = "the changes"
 
+_Barred = TypeVar("_Barred", Group, AddressGroup)
+
 
 async def wait_in_force(store: Store, project: str, ref: str, *, timeout_s: float) -> None:
     """Return when packets obey the present rules of a group. Raises NotFound, NotConfirmed.
 
     Hosts without an agent are awaited, too, because their switches go on forwarding.
     """
-    group = await _raise_barrier(store, project, ref)
+    group = await _raise_barrier(store, Group, project, ref, awaited=())
     await _wait_for_all_hosts(store, [group], f"the rules of security group {group.name!r}", timeout_s)
 
 
@@ -81,13 +84,32 @@ async def wait_for_members(
     return late
 
 
+async def wait_for_entries(
+    store: Store, project: str, hosts: Mapping[str, Collection[str]], *, timeout_s: float
+) -> set[str]:
+    """Wait until packets obey the present entries of address groups; `hosts`: those that use each one.
+
+    Only `confirming_hosts` are awaited. Returns those that did not confirm in time.
+    """
+    confirming = await confirming_hosts(store)
+    awaited: dict[str, list[AddressGroup]] = {}
+    for ref, users in hosts.items():
+        if running := confirming.intersection(users):
+            raised = await _raise_barrier(store, AddressGroup, project, ref)
+            for host in running:
+                awaited.setdefault(host, []).append(raised)
+    return await _late_hosts(store, awaited, timeout_s)
+
+
 async def confirming_hosts(store: Store) -> set[str]:
     """Return the hosts whose agents run, and are new enough to confirm barriers."""
     running = {key.removeprefix(keys.HEALTH) for key in (await store.snapshot(keys.HEALTH)).items}
     return running.difference(await _with_older_agents(store, running))
 
 
-async def _late_hosts(store: Store, awaited: Mapping[str, Sequence[Group]], timeout_s: float) -> set[str]:
+async def _late_hosts(
+    store: Store, awaited: Mapping[str, Sequence[Group | AddressGroup]], timeout_s: float
+) -> set[str]:
     """Wait until each host has confirmed the barriers of its groups; return those that have not in time."""
     late = set(awaited)
     with suppress(TimeoutError):
@@ -108,18 +130,20 @@ async def _raise_barriers(
     raised = []
     for ref in refs:
         with suppress(NotFound):  # Another writer has deleted it.
-            raised.append(await _raise_barrier(store, project, ref, awaited))
+            raised.append(await _raise_barrier(store, Group, project, ref, awaited=awaited))
     return raised
 
 
-async def _raise_barrier(store: Store, project: str, ref: str, awaited: Memberships = ()) -> Group:
-    async def make(failed: Failed) -> Plan[Group]:
-        before, revision = await names.resolve(store, Group, project, ref)
+async def _raise_barrier(
+    store: Store, kind: type[_Barred], project: str, ref: str, **changes: Memberships
+) -> _Barred:
+    async def make(failed: Failed) -> Plan[_Barred]:
+        before, revision = await names.resolve(store, kind, project, ref)
         # The revision keeps the number rising after a frontend has written the group without it.
-        after = msgspec.structs.replace(before, barrier=max(before.barrier + 1, revision), awaited=awaited)
+        after = msgspec.structs.replace(before, barrier=max(before.barrier + 1, revision), **changes)
         return plan_change(before, after, revision)
 
-    return await carry_out(store, make, f"group {ref!r}")
+    return await carry_out(store, make, f"{kind.kind} {ref!r}")
 
 
 async def _hosts_of(store: Store, group: Group) -> set[str]:

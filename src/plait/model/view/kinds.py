@@ -11,7 +11,7 @@ from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, S
 from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
 from plait.model.lookups import OnDemandNetwork, Question
 from plait.model.numbers import Space
-from plait.model.policy import AddressEntry, Group, Rule
+from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import slots_of
@@ -228,6 +228,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     Subnet: ViewKind("subnet", "subnet", _by("subnets", "network")),
     Peering: ViewKind("peering", "peering", _by("peerings", "router")),
     Group: ViewKind("group", "group", _of_group),
+    AddressGroup: ViewKind("address group"),
     AddressEntry: ViewKind("address entry", "address", _of_entry),
     Backend: ViewKind("backend", "backend", _of_backend),
     BackendHealth: ViewKind("backend health", "backend-health", _by("healths", "service")),

@@ -17,6 +17,7 @@ from plait.model.segments import DirectLink
 _CoreKey = Literal[
     # Single things.
     "address entry",
+    "address group",
     "asking",
     "attachment",
     "backend",
