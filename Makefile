@@ -5,7 +5,7 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs lock wheel deb clean
-.PHONY: quick-neutron pythons switches stores databases engines speakers kernel openstack
+.PHONY: quick-neutron pythons switches stores databases engines speakers kernel kubernetes openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
@@ -15,7 +15,7 @@ PYTEST := $(BIN)/python -m pytest -rfEsR
 export PYTHONDONTWRITEBYTECODE :=
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
-CODE := src tests bench openstack packaging examples
+CODE := src tests bench kubernetes openstack packaging examples
 # Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
 # The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
@@ -68,8 +68,8 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 	@scripts/setup dev
 	env $(IN_MEMORY) $(PYTEST) --cov $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 
-matrix: pythons switches stores databases engines speakers kernel openstack
-matrix: ## Test with other versions of dependencies, all databases, the kernel datapath and Neutron
+matrix: pythons switches stores databases engines speakers kernel kubernetes openstack
+matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
 machines: deb ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers or virtual: one kind)
 	for kind in $(or $(KIND),containers virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) scripts/machines || exit; done
@@ -94,9 +94,9 @@ lock: ## Lock dependencies again after a change in pyproject.toml (LOCK=--upgrad
 	scripts/lock $(LOCK)
 	@scripts/setup dev
 
-wheel: ## Build dist/plait-*.whl for real hosts
+wheel: ## Build dist/plait-*.whl and plait_kubernetes-*.whl for real hosts
 	@scripts/setup plait
-	$(BIN)/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist .
+	$(BIN)/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist . ./kubernetes
 	@ls dist/*.whl
 
 deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: it needs no network to install
@@ -105,7 +105,7 @@ deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: 
 
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
 	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
-	$(AS_ROOT) find src tests bench openstack -name __pycache__ -type d -exec rm -rf {} +
+	$(AS_ROOT) find src tests bench kubernetes openstack -name __pycache__ -type d -exec rm -rf {} +
 
 # -- The parts of `make matrix`. Each fetches what it needs.
 
@@ -143,6 +143,11 @@ speakers:
 kernel:
 	@scripts/setup $(LAB_TESTS) bgp docker podman qemu kernel
 	@$(AS_ROOT) scripts/kernel $(TESTS)
+
+# plait-kubernetes with real kubelets (PYTEST_ARGS="-k everyday": some).
+kubernetes:
+	@scripts/setup $(LAB_TESTS) docker podman openssl:openssl
+	@$(AS_ROOT) scripts/kubernetes $(PYTEST_ARGS)
 
 # plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
 openstack:

@@ -7,7 +7,7 @@ from plait.intent.policy.connections import pair_policy
 from plait.model.domains import is_public
 from plait.model.entities import Health, Port
 from plait.model.external import silent_gateway
-from plait.model.policy import CLOSED, MAX_PRIORITY, Direction
+from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
@@ -25,7 +25,10 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     group = default if rule is None else rule.group
     name = stored.name_of("group", group)
     if name == CLOSED:
-        return "'plait status' names the labels of its container that can't be followed"
+        cause = "policy of its pod" if denial.port.pod else "labels of its container"
+        return f"'plait status' names the {cause} that can't be followed"
+    if rule is None and denial.port.pod is not None and name.startswith(KUBERNETES):
+        return by_network_policy(denial.port.pod, denial.direction)
     if rule is not None and rule.remote_group is not None and pair_policy(rule) is not None:
         other = stored.name_of("group", rule.remote_group)
         return f"'plait connect {name} {other}' lets them reach each other"
@@ -40,6 +43,11 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
         f"--domain {attempt.domain}" if is_by_name else f"--cidr {attempt.other(denial.direction)}",
     ]
     return f"'plait rule add {name} {' '.join(options)}' allows it"
+
+
+def by_network_policy(pod: str, direction: Direction) -> str:
+    """Return the remedy for a pod (`Port.pod`), whose controller would remove a rule that Plait was given."""
+    return f"an {direction} rule in a NetworkPolicy of pod {pod.rpartition('/')[0]} allows it"
 
 
 def route(way: PacketPath, target: str) -> str:

@@ -41,7 +41,7 @@ GROUP = "plait-hosts"
 _KEYS = "host/"
 _LONGEST, _LONGEST_NAME = 12, 63
 """Limits in characters: a network's name in an interface's name (IFNAMSIZ), and a port's name."""
-_COMPONENT = "networks of the host"
+COMPONENT = "networks of the host"
 
 
 class HostNetworks(Part):
@@ -50,7 +50,7 @@ class HostNetworks(Part):
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
         self._attachments = attachments
-        self._wanted = {_KEYS + _whole(each): _whole(each) for each in site.config.host_networks}
+        self._wanted = {_KEYS + qualified(each): qualified(each) for each in site.config.host_networks}
         self._ports: dict[str, str] = {}
         self._wake = asyncio.Event()
         if self._wanted:
@@ -61,7 +61,7 @@ class HostNetworks(Part):
         ours = {key.id for key in dirty if key.kind == "port"} & set(self._ports.values())
         ports = (self._site.engine.view.get(Port, id) for id in ours)
         is_gone = any(each is None or not is_host_mac(each.mac) for each in ports)
-        if is_gone or any(key.kind == "room" for key in dirty):
+        if is_gone or any(key.kind in ("room", "routes") for key in dirty):
             self._wake.set()
 
     async def run(self) -> None:
@@ -73,7 +73,7 @@ class HostNetworks(Part):
                 self._wake.clear()
                 problems = [*await self._leave(), *await self._join()]
                 if self._wanted or problems:
-                    self._site.engine.components.set(_COMPONENT, "; ".join(problems) or "ok")
+                    self._site.engine.components.set(COMPONENT, "; ".join(problems) or "ok")
                 if not problems:
                     break
             await self._wake.wait()
@@ -106,15 +106,16 @@ class HostNetworks(Part):
         with suppress(Taken):
             await self._site.intent(project).groups.create(GROUP, isolated=True)
         interface = interface_of(network)
-        subnets = await self._site.intent(project).subnets.list(name)
-        _refuse_overlaps([each.prefix for each in subnets], interface)
+        prefixes = [each.prefix for each in await self._site.intent(project).subnets.list(name)]
+        _refuse_overlaps(prefixes, interface)
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
         port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
         attached = await self._attachments.attach(
             key, AttachmentSpec(port=port, project=project, link=Veth(interface=interface))
         )
-        # No routes but those to its subnets: the host has its own.
-        end = msgspec.structs.replace(attached.config.end, routes=())
+        # No routes but those to the network's subnets: the host has its own.
+        routes = tuple(each for each in attached.config.inside if each.destination in prefixes)
+        end = msgspec.structs.replace(attached.config.end, routes=routes)
         await to_its_end(partial(links.set_up, interface, end))
         return attached
 
@@ -148,5 +149,6 @@ def _refuse_overlaps(prefixes: Iterable[str], interface: str) -> None:
             )
 
 
-def _whole(network: str) -> str:
+def qualified(network: str) -> str:
+    """Return a network of option host_networks as PROJECT/NAME."""
     return network if "/" in network else f"{DEFAULT_PROJECT}/{network}"

@@ -422,7 +422,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
 
     `workload`: the name of the port's container that outlasts the container: PROJECT/SERVICE of Compose, the
     service of a swarm, or else the container's own name. `labelled`: the ids of the groups that the
-    container's labels and network ask for.
+    container's labels and network ask for. `pod`: NAMESPACE/NAME/UID of the port's pod in Kubernetes, whose
+    controller sets the groups and then enables the port.
     """
 
     kind: ClassVar[str] = "port"
@@ -453,6 +454,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     is_auxiliary: bool = False
     workload: str | None = None
     labelled: tuple[str, ...] = ()
+    pod: str | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -682,7 +684,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
 
 
 Barriers = tuple[tuple[str, int], ...]
-"""Ids of security groups, each with the last `Group.barrier` that a host has confirmed."""
+"""Ids of security groups and address groups, each with the last `barrier` that a host has confirmed."""
 
 
 class Health(Entity, frozen=True, kw_only=True, gc=False):

@@ -48,7 +48,7 @@ _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
 _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
-_IFLA_LINK_NETNSID = 37
+_IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_VLAN_ID = 5, 37, 1
 _IFF_UP, _IFF_NOARP = 0x1, 0x80
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
@@ -145,6 +145,29 @@ def make_veth(
         _or_remove(device, lambda: _within(namespace, lambda: _receive_frames(interface)))
 
 
+def make_vlan(parent: str, tag: int, interface: str, namespace: str | Path) -> None:
+    """Create `interface` in a namespace, as a VLAN of `parent` here. Raises LinkUnusable."""
+    # Before Linux 5.19 the name had to be free here, too, so the device is renamed in its namespace.
+    first = f"plait.{tag}"
+    kind = attribute(_IFLA_INFO_KIND, b"vlan")
+    kind += attribute(_IFLA_INFO_DATA, attribute(_IFLA_VLAN_ID, struct.pack("=H", tag)))
+
+    def rename() -> None:
+        head = _LINK.pack(0, 0, socket.if_nametoindex(first), 0, 0)
+        request_change(_RTM_SETLINK, 0, head + _text(_IFLA_IFNAME, interface))
+
+    try:
+        with inside(namespace, lambda: open("/proc/thread-self/ns/net", "rb")) as there:
+            places = attribute(_IFLA_LINK, struct.pack("=I", socket.if_nametoindex(parent)))
+            places += attribute(_IFLA_NET_NS_FD, struct.pack("=I", there.fileno()))
+            fields = _text(_IFLA_IFNAME, first) + places + attribute(_IFLA_LINKINFO, kind)
+            request_change(_RTM_NEWLINK, CREATE | EXCLUSIVELY, _LINK.pack(0, 0, 0, 0, 0) + fields)
+        inside(namespace, rename)
+    except OSError as error:
+        remedy = ": load the kernel's module 8021q" if error.errno == errno.EOPNOTSUPP else ""
+        raise LinkUnusable(f"VLAN {tag} of {parent!r} can't be created: {_reason(error)}{remedy}") from None
+
+
 def make_tap(device: str, *, alias: str, owner: int | None = None) -> None:
     """Create a persistent tap. `owner` (a user id) may open it besides root.
 
@@ -179,10 +202,11 @@ def bring_up(device: str, alias: str) -> None:
     _or_remove(device, take)
 
 
-def remove(device: str) -> bool:
+def remove(device: str, namespace: str | Path | None = None) -> bool:
     """Remove a link, both its ends; False if there is none. Raises OSError."""
+    named = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, device)
     try:
-        request_change(_RTM_DELLINK, 0, _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, device))
+        _within(namespace, lambda: request_change(_RTM_DELLINK, 0, named))
     except OSError as error:
         if error.errno == errno.ENODEV:
             return False

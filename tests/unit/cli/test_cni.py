@@ -78,3 +78,15 @@ def test_the_plugin_is_installed_where_containerd_and_the_distribution_look(
 
     cni.CONTAINERD.write_text("[plugins")
     assert "config.toml can't be read" in plait("cni", "install").err
+
+
+def test_the_folders_of_cri_o_count_too(plait: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cni, "FOLDERS", [tmp_path / "opt"])
+    monkeypatch.setattr(cni, "CONTAINERD", tmp_path / "absent")
+    monkeypatch.setattr(cni, "CRIO", tmp_path / "crio.conf")
+    (tmp_path / "crio.conf.d").mkdir()
+    settings = f'[crio.network]\nnetwork_dir = "{tmp_path}/nets"\nplugin_dirs = ["{tmp_path}/own"]'
+    (tmp_path / "crio.conf.d/10-crio.conf").write_text(settings)
+    assert not plait.ok("cni", "install").err
+    assert sorted(each.parent.name for each in tmp_path.glob("*/plait-cni")) == ["opt", "own"]
+    assert cni.configuration_folder() == tmp_path / "nets"

@@ -35,6 +35,16 @@ def asked(command: str = "ADD", environment: dict[str, str] | None = None, **con
     return read(called | (environment or {}), text)
 
 
+def test_a_pod_of_kubernetes_gets_a_disabled_port_without_an_alias() -> None:
+    named = "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-1"
+    port = spec_of(asked(environment={"CNI_ARGS": f"{named};K8S_POD_UID=7f"}, kubernetes=True)).port
+    assert (port.pod, port.enabled, port.aliases) == ("shop/web-1/7f", False, ())
+    with pytest.raises(CniError, match="lacks K8S_POD_NAME"):
+        spec_of(asked(environment={"CNI_ARGS": named}, kubernetes=True))
+    with pytest.raises(CniError, match="leave out 'groups'"):
+        spec_of(asked(environment={"CNI_ARGS": f"{named};K8S_POD_UID=7f"}, kubernetes=True, groups=["web"]))
+
+
 def test_podman_containers_are_distinguished_from_pods() -> None:
     by_podman = "IgnoreUnknown=1;K8S_POD_NAME=shop"
     assert asked(environment={"CNI_ARGS": by_podman}).is_podmans

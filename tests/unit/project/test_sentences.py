@@ -12,7 +12,7 @@ _END = re.compile(r"\n\s*\n|(?<=[.!?:])\s+(?=[A-Z`])")
 _WITHOUT_SUBJECT = re.compile(r"(What|Whatever|Who|Whoever|Whose|Whom|Of|That)\b(?!.*\?$)", re.DOTALL)
 
 
-@pytest.mark.parametrize("folder", ["src", "tests", "bench"])
+@pytest.mark.parametrize("folder", ["src", "kubernetes", "tests", "bench"])
 def test_few_sentences_begin_without_their_subject(folder: str) -> None:
     """One in fifty may; the message lists them all."""
     sentences = [

@@ -7,7 +7,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-SOURCES = ("src/**/*.py", "src/**/*.js", "src/**/*.html", "openstack/src/**/*.py", "examples/*/*.*")
+SOURCES = (
+    "src/**/*.py",
+    "src/**/*.js",
+    "src/**/*.html",
+    "openstack/src/**/*.py",
+    "kubernetes/src/**/*.py",
+    "examples/*/*.*",
+)
 MANUAL = ("README.md", "CONTRIBUTING.md", "docs/**/*.md")
 GLOSSARY = ROOT / "docs/reference/glossary.md"
 

@@ -168,6 +168,8 @@ class PortEvaluator:
     def _disabled(self, port: Port) -> str:
         """Return whether the port or its network is disabled, as a message with the remedy; else ""."""
         network = self._engine.view.get(Network, port.network)
+        if not port.enabled and port.pod is not None and not port.groups:
+            return "waiting until the controller of Kubernetes has put its pod's policies in force"
         if not port.enabled:
             return f"disabled: enable it with 'plait port set {port.name} --enabled'"
         if network is not None and not network.enabled:

@@ -18,17 +18,24 @@ CAPABILITIES = ("ips", "mac", "aliases", "bandwidth")
 FOLDERS = (Path("/opt/cni/bin"), Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
 """The usual folders of plugins: upstream's, Debian's and Fedora's."""
 CONTAINERD = Path("/etc/containerd/config.toml")
+CRIO = Path("/etc/crio/crio.conf")
+"""CRI-O also reads all files in the folder crio.conf.d."""
 
 DRIVER = "plait"
 """The plugin's name in podman: the name of its file."""
 
 
-def put_plugin(file: Path) -> Path:
-    """Write the executable that container runtimes start. Raises ClickException."""
+def program() -> bytes:
+    """Return the executable that container runtimes start."""
+    return (files("plait.frontends.cni") / PLUGIN).read_bytes()
+
+
+def put_plugin(file: Path, content: bytes) -> Path:
+    """Write an executable. Raises ClickException."""
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         # A runtime that starts it meanwhile gets either the old file or the new one.
-        replace_file(file, (files("plait.frontends.cni") / PLUGIN).read_bytes(), mode=0o755)
+        replace_file(file, content, mode=0o755)
     except OSError as error:
         raise click.ClickException(
             f"{file} can't be written: {error.strerror}: name another directory, or run this as root"
@@ -47,34 +54,50 @@ def install(session: Session, directory: Path | None) -> None:
     """Install the CNI plugin where container runtimes look for it.
 
     Without DIRECTORY, the plugin is written into /opt/cni/bin, into /usr/lib/cni and /usr/libexec/cni if they
-    exist, and into the folders that containerd's configuration names.
+    exist, and into the folders that the configuration of containerd or CRI-O names.
     """
-    configured = [] if directory else _folders_of_containerd()
-    usual = [FOLDERS[0], *(each for each in FOLDERS[1:] if each.is_dir()), *configured]
-    written = [str(put_plugin(each / PLUGIN)) for each in dict.fromkeys([directory] if directory else usual)]
-    session.printer.answer({"file": written[0], "files": written}, written, of="file")
-    if configured and not any((each / "loopback").exists() for each in configured):
+    written = [put_plugin(directory / PLUGIN, program())] if directory else install_plugin(PLUGIN, program())
+    names = list(map(str, written))
+    session.printer.answer({"file": names[0], "files": names}, names, of="file")
+
+
+def install_plugin(name: str, content: bytes) -> list[Path]:
+    """Write a plugin wherever container runtimes look, and return its files. Raises ClickException."""
+    of_containerd = _configured("bin_dir", "bin_dirs")
+    usual = [FOLDERS[0], *(each for each in FOLDERS[1:] if each.is_dir())]
+    folders = dict.fromkeys([*usual, *of_containerd, *_configured("plugin_dirs")])
+    written = [put_plugin(each / name, content) for each in folders]
+    if of_containerd and not any((each / "loopback").exists() for each in of_containerd):
         remark(
-            f"containerd also needs the plugin 'loopback' in {configured[0]} for pods: "
+            f"containerd also needs the plugin 'loopback' in {of_containerd[0]} for pods: "
             "install containernetworking-plugins"
         )
+    return written
 
 
-def _folders_of_containerd() -> list[Path]:
-    """Return the folders of plugins in containerd's configuration. Raises ClickException."""
+def configuration_folder() -> Path:
+    """Return the folder in which containerd or CRI-O looks for networks. Raises ClickException."""
+    return next(reversed(_configured("conf_dir", "network_dir")), Path("/etc/cni/net.d"))
+
+
+def _configured(*options: str) -> list[Path]:
+    """Return the folders that these options of containerd or CRI-O name. Raises ClickException."""
     import tomllib
 
-    try:
-        plugins = tomllib.loads(CONTAINERD.read_text()).get("plugins", {})
-        # The name of the CRI plugin depends on the file's version; containerd 2.1 has added `bin_dirs`.
-        tables = [each.get("cni", {}) for each in plugins.values()]
-        return [
-            Path(name) for each in tables for name in (each.get("bin_dir"), *each.get("bin_dirs", ())) if name
-        ]
-    except FileNotFoundError:
-        return []
-    except (OSError, ValueError, AttributeError, TypeError) as error:
-        raise click.ClickException(f"{CONTAINERD} can't be read ({error}): name the directory") from None
+    found: list[Path] = []
+    for file in (CONTAINERD, CRIO, *sorted(CRIO.with_suffix(".conf.d").glob("*"))):
+        try:
+            config = tomllib.loads(file.read_text())
+            # The name of containerd's CRI plugin depends on the file's version.
+            tables = [each.get("cni", {}) for each in config.get("plugins", {}).values()]
+            tables.append(config.get("crio", {}).get("network", {}))
+            for value in (table.get(option) or () for table in tables for option in options):
+                found += map(Path, filter(None, [value] if isinstance(value, str) else value))
+        except (FileNotFoundError, IsADirectoryError):
+            continue
+        except (OSError, ValueError, AttributeError, TypeError) as error:
+            raise click.ClickException(f"{file} can't be read ({error}): name the directory") from None
+    return found
 
 
 @local_command("plait cni config web --group web > /etc/cni/net.d/10-plait.conflist", group=cni)
@@ -127,7 +150,7 @@ def podman() -> None:
 @click.argument("directory", type=click.Path(path_type=Path), default=Path("/usr/local/lib/netavark"))
 def install_netavark(session: Session, directory: Path) -> None:
     """Install the netavark plugin where podman looks for it [default: /usr/local/lib/netavark]."""
-    file = str(put_plugin(directory / DRIVER))
+    file = str(put_plugin(directory / DRIVER, program()))
     session.printer.answer({"file": file}, [file], of="file")
 
 

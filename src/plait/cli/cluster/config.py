@@ -1,12 +1,14 @@
 """`plait config`."""
 
+import json
 import os
+import re
 from collections.abc import Iterator
 from typing import Any, TypedDict
 
 import click
 
-from plait.agent.options.config import Config, load, sources
+from plait.agent.options.config import DEFAULT_FILE, Config, load, sources
 from plait.agent.options.option import HIDDEN, ConfigError, declared
 from plait.cli.commands import local_command
 from plait.cli.session import DEFAULTS, Session, socket_option
@@ -83,3 +85,28 @@ def _shown(value: Any, *, is_secret: bool) -> Value:
     if is_secret:
         return HIDDEN
     return [str(each) for each in value] if isinstance(value, tuple) else without_password(str(value))
+
+
+def set_agent_option(name: str, value: Value) -> None:
+    """Set an option in this host's configuration, and restart the agent if it runs.
+
+    Raises ClickException, ConfigError, MachineError, OSError.
+    """
+    from plait.cluster import options, services
+    from plait.cluster.files import Files, write
+    from plait.input_file import read_text
+
+    files, source, line = Files(), sources().get(name), f"{name} = {json.dumps(value)}"
+    if files.is_member:
+        options.change(files, {name: value})
+    else:
+        text = read_text(DEFAULT_FILE) if DEFAULT_FILE.exists() else ""
+        # A value with a comment or of several lines is left to its author.
+        text, found = re.subn(rf'(?m)^{name} *= *(\[[^#\n]*\]|"[^#\n]*"|\w+) *$', lambda _: line, text)
+        if source is not None and not found:
+            raise click.ClickException(f"the agent's option {name} is set in {source}: make it {line} there")
+        # At the top, because a line at the end would belong to the file's last table.
+        mode = DEFAULT_FILE.stat().st_mode & 0o777 if DEFAULT_FILE.exists() else 0o644
+        write(DEFAULT_FILE.resolve(), (text if found else f"{line}\n{text}").encode(), mode=mode)
+    if not services.missing({"systemd": "systemctl"}) and services.is_active(services.AGENT):
+        services.restart(services.AGENT)

@@ -10,7 +10,6 @@ from plait.cli import interrupts
 from plait.cli.commands import local_command
 from plait.cli.output import printable, remark
 from plait.cli.session import Session, output_options
-from plait.input_file import read_text
 from plait.operations.operation import examples
 from plait.operations.results import detailed
 
@@ -173,19 +172,12 @@ def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
 def _offer_networks() -> None:
     """Set the agent's option `docker`, and restart the agent if it runs. Raises all that `setup` catches."""
     from plait.agent.options.config import DEFAULT_FILE, load, sources
-    from plait.cluster import options, services
-    from plait.cluster.files import Files, write
+    from plait.cli.cluster.config import set_agent_option
+    from plait.cluster.files import Files
 
-    files = Files()
-    if load().docker or not (files.is_member or DEFAULT_FILE.exists()):
+    is_member = Files().is_member
+    if load().docker or not (is_member or DEFAULT_FILE.exists()):
         return
-    if files.is_member:
-        options.change(files, {"docker": True})
-    elif source := sources().get("docker"):
+    if not is_member and (source := sources().get("docker")):
         raise click.ClickException(f"the agent's option docker is false in {source}: remove it there")
-    else:
-        # At the top, because a line at the end would belong to the file's last table.
-        text = f"docker = true\n{read_text(DEFAULT_FILE)}"
-        write(DEFAULT_FILE.resolve(), text.encode(), mode=DEFAULT_FILE.stat().st_mode & 0o777)
-    if not services.missing({"systemd": "systemctl"}) and services.is_active(services.AGENT):
-        services.restart(services.AGENT)
+    set_agent_option("docker", True)

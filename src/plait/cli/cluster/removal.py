@@ -14,8 +14,7 @@ from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
-from plait.frontends.host_networks import interface_of
-from plait.model.entities import DEFAULT_PROJECT
+from plait.frontends.host_networks import interface_of, qualified
 from plait.model.mesh import Encryption
 from plait.net import links, namespaces
 from plait.net.appctl import AppctlError
@@ -63,8 +62,7 @@ def clear_switch(config: Config) -> None:
         for table, command in (("Bridge", "del-br"), ("Interface", "del-port")):
             for name in _owned(config, table):
                 run(*_vsctl(config), "--if-exists", command, name)
-        networks = (each if "/" in each else f"{DEFAULT_PROJECT}/{each}" for each in config.host_networks)
-        for device in (*ends, *map(interface_of, networks)):
+        for device in (*ends, *(interface_of(qualified(each)) for each in config.host_networks)):
             links.remove(device)
     except (NamespaceUnusable, OSError, subprocess.CalledProcessError) as error:
         raise click.ClickException(

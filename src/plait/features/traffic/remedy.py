@@ -10,13 +10,14 @@ from typing import Any, TypedDict
 
 from msgspec.structs import replace
 
+from plait.diagnose.remedy import by_network_policy
 from plait.features.observe.rows import FlowRow
 from plait.features.suggest.edges import INTERNET, Edge, Kind, SuggestedRule, allowing
 from plait.features.traffic.directory import Directory
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.observation import Reason
-from plait.model.policy import CLOSED, MAX_PRIORITY, Direction, Protocol, Rule
+from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Protocol, Rule
 from plait.model.verdict import ECHO_REQUEST, Attempt, RemoteSets, judge
 from plait.operations.yaml_text import to_yaml
 
@@ -38,6 +39,12 @@ def remedy_of(flow: FlowRow, edge: Edge, directory: Directory, project: str) -> 
         return _only("No rule of this project dropped it, so no rule here can allow it.")
     if flow["group"] == CLOSED:
         return _only("The labels of its container can't be followed: 'plait status' names them.")
+    end = flow["source" if flow["direction"] == Direction.EGRESS else "destination"]
+    port = directory.ports.get(end["name"] or "")
+    if port is not None and port.pod is not None and (flow["group"] or "").startswith(KUBERNETES):
+        return _only(
+            f"Only {by_network_policy(port.pod, Direction(flow['direction'] or Direction.INGRESS))}."
+        )
     notes = []
     if flow["reason"] == Reason.NAME_REFUSED:
         edge = replace(edge, protocol=Protocol.TCP.value, ports=(_HTTPS, _HTTPS))

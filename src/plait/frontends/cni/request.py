@@ -21,7 +21,7 @@ from plait.model.qos import Qos
 
 VERSIONS = ("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0")
 
-_OURS = ("network", "project", "groups", "group", "external")
+_OURS = ("network", "project", "groups", "group", "external", "kubernetes")
 _SPECIFIED = (
     *("cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "prevResult"),
     *("ipMasq", "ipam", "dns", "disableCheck", "disableGC"),
@@ -102,7 +102,8 @@ class _ValidAttachment(msgspec.Struct):
 class NetworkConfig(msgspec.Struct, rename="camel"):
     """A network configuration; of ours are `network` (None: the name of the configuration), `project`,
     `groups` (or `group`), and `external`, the network on which port mappings are published (None: the one
-    that the network has egress to)."""
+    that the network has egress to). With `kubernetes`, ports stay disabled until plait-kubernetes has given
+    them the groups of their pods' policies."""
 
     cni_version: str = "0.1.0"
     name: str = ""
@@ -111,6 +112,7 @@ class NetworkConfig(msgspec.Struct, rename="camel"):
     groups: tuple[str, ...] = ()
     group: tuple[str, ...] = ()
     external: str | None = None
+    kubernetes: bool = False
     ipam: dict[str, Any] = {}
     runtime_config: RuntimeConfig = msgspec.field(default_factory=RuntimeConfig)
     prev_result: dict[str, Any] | None = None
@@ -211,11 +213,30 @@ def spec_of(request: CniRequest) -> AttachmentSpec:
         qos=runtime.bandwidth.qos,
     )
     return AttachmentSpec(
-        port=port,
+        port=_of_pod(request, port) if config.kubernetes else port,
         project=config.project,
         link=Veth(interface=request.interface, namespace=request.namespace),
         published=tuple(_published(each, is_bound=request.is_podmans) for each in runtime.port_mappings),
         external=config.external,
+    )
+
+
+def _of_pod(request: CniRequest, port: PortSpec) -> PortSpec:
+    """Return a pod's port, which is disabled. It has no alias, because Kubernetes has its own DNS."""
+    namespace, name, uid = (request.args.get(f"K8S_POD_{each}") for each in ("NAMESPACE", "NAME", "UID"))
+    if not (namespace and name and uid):
+        raise CniError(
+            ErrorCode.WRONG_ENVIRONMENT,
+            f"network {request.config.name!r} is for pods of Kubernetes, but CNI_ARGS lacks K8S_POD_NAME, "
+            "K8S_POD_NAMESPACE or K8S_POD_UID: give other containers a configuration of 'plait cni config'",
+        )
+    if port.groups:
+        raise CniError(
+            ErrorCode.WRONG_CONFIG, "the groups of pods follow from their NetworkPolicies: leave out 'groups'"
+        )
+    called = port_name(f"{name}.{namespace}", request.key)
+    return msgspec.structs.replace(
+        port, name=called, aliases=(), enabled=False, pod=f"{namespace}/{name}/{uid}"
     )
 
 

@@ -60,8 +60,8 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
     `metadata`: the `Metadata` (`plait.features.metadata.model`) that its host serves to the guest, if any.
-    `preferred`: addresses that are chosen before others, if they are free and in a pool. `workload` and
-    `labelled`: see `Port`.
+    `preferred`: addresses that are chosen before others, if they are free and in a pool. `workload`,
+    `labelled` and `pod`: see `Port`.
     """
 
     network: str
@@ -90,6 +90,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_auxiliary: bool = False
     workload: str | None = None
     labelled: tuple[str, ...] = ()
+    pod: str | None = None
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -168,5 +169,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "is_auxiliary": None,
     "workload": checks.workload,
     "labelled": None,
+    "pod": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

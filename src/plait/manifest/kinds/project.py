@@ -65,6 +65,8 @@ PARTS: dict[str, dict[str, type[ManifestObject]]] = {
 }
 """Kind -> the kinds of its parts, by their sections. The file itself is the kind ""."""
 
+_KUBERNETES_NAME = re.compile(r"k8s\..+|.+[._].+\.svc")
+"""The names of the groups, NodePorts and services of plait-kubernetes."""
 _NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
 _OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+|domains-.+)")
@@ -80,11 +82,12 @@ class StoredProject:
         self.entities = entities
         self.objects: Objects = {each.key: each for kind in KINDS for each in kind.stored(entities)}
         self.owned = {ObjectKey(PortObject.kind, name) for kind in KINDS for name in kind.own_ports(entities)}
+        pods = {each.name for each in entities.own(Port) if each.pod}
         self.attached = {
             key: each
             for key, each in self.objects.items()
             if isinstance(each, PortObject)
-            and ATTACHED_DEVICE.fullmatch(each.device or "")
+            and (each.name in pods or ATTACHED_DEVICE.fullmatch(each.device or ""))
             and key not in self.owned
         }
         self.containers = {
@@ -114,7 +117,7 @@ class StoredProject:
                 yield replace(each, port=None, inside=None)
 
     def managed(self, stated: Collection[ObjectKey]) -> set[ObjectKey]:
-        """Return the objects that engines or Neutron made or use. `stated`: those that files describe."""
+        """Return the objects of engines, Kubernetes and Neutron. `stated`: those that files describe."""
         found = {key for key, each in self.objects.items() if self._is_managed(each)}
         served = {ObjectKey(ServiceObject.kind, key.owner) for key in found if key.kind == BackendObject.kind}
         found |= {
@@ -146,7 +149,8 @@ class StoredProject:
                     yield from (key, ObjectKey(GatewayObject.kind, "", each.owner))
 
     def _is_managed(self, thing: ManifestObject) -> bool:
-        if _NEUTRON_NAME.match(getattr(thing, "name", None) or "") or _NEUTRON_NAME.match(thing.owner):
+        called = getattr(thing, "name", None) or "", thing.owner
+        if any(_NEUTRON_NAME.match(each) or _KUBERNETES_NAME.fullmatch(each) for each in called):
             return True
         if isinstance(thing, GroupObject):
             return _OWN_GROUP.fullmatch(thing.name) is not None

@@ -1,0 +1,101 @@
+"""The load balancers of Services. Removals come first, because addresses and NodePorts pass to others.
+
+A load balancer whose change is refused is deleted: it would otherwise serve what nobody wants any more.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+
+from plait.intent import BackendSpec, IntentError, NotFound
+from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.listing import routers_on
+from plait.intent.lookup.names import network_names
+from plait.model.entities import Subnet
+from plait.model.external import Publication
+from plait.model.services import Backend, Service
+from plait_kubernetes import names
+from plait_kubernetes.network import IPAM
+from plait_kubernetes.objects import Refusal
+from plait_kubernetes.services import Balancer, compile_services
+from plait_kubernetes.sync.round import Round
+
+
+async def sync_services(round: Round) -> None:
+    """Raises Stale, StoreError."""
+    mirror, network = round.mirror, round.network.id
+    ranges = {
+        each.id: each.prefix for each in mirror.all(Subnet) if (each.network, each.ipam) == (network, IPAM)
+    }
+    wanted = compile_services(round.cluster, round.ports(), network, sorted(ranges.values()))
+    round.refusals.extend(wanted.refusals)
+    kept: dict[str, Service] = {}
+    for service in mirror.all(Service):
+        balancer = wanted.by_name.get(service.name)
+        if balancer is not None and set(service.ips) == set(balancer.spec.addresses):
+            kept[service.name] = service
+        elif any(each.subnet in ranges for each in service.addresses):
+            await _delete(round, service)
+    published = await _unpublish(round, {each.id: wanted.by_name[name] for name, each in kept.items()})
+    backends = defaultdict[str, set[BackendSpec]](set)
+    for backend in mirror.all(Backend):
+        backends[backend.service].add(BackendSpec.of(backend))
+    for name, balancer in wanted.by_name.items():
+        if (stored := await _write(round, balancer, kept.get(name))) is None:
+            continue
+        if backends[stored.id] != balancer.backends:
+            await _replace_backends(round, balancer, stored)
+        for number in balancer.node_ports - published[stored.id]:
+            with round.refusing(balancer.source, effect=f"NodePort {number.number} is closed"):
+                await _publish(round, stored, number)
+
+
+async def _delete(round: Round, service: Service) -> None:
+    with suppress(NotFound):
+        await round.intent.services.delete(service.id, cascade=True)
+
+
+async def _write(round: Round, balancer: Balancer, stored: Service | None) -> Service | None:
+    spec, services = balancer.spec, round.intent.services
+    with round.refusing(balancer.source):
+        if stored is None:
+            return await services.create(spec)
+        if (stored.ports, stored.affinity, stored.is_local) == (spec.ports, spec.affinity, spec.is_local):
+            return stored
+        return await services.set(stored.id, ports=spec.ports, affinity=spec.affinity, is_local=spec.is_local)
+    if stored is not None:
+        await _delete(round, stored)
+    return None
+
+
+async def _replace_backends(round: Round, balancer: Balancer, service: Service) -> None:
+    with round.refusing(balancer.source):
+        for _, error in await round.intent.backends.replace(service.id, balancer.backends):
+            if not isinstance(error, NotFound):  # Its pod has just ended.
+                round.refusals.append(Refusal(balancer.source, f"an endpoint is left out, because {error}"))
+
+
+async def _unpublish(round: Round, balancers: dict[str, Balancer]) -> dict[str, set[PortNumber]]:
+    """Remove the NodePorts that are not wanted, and return the others by the ids of their services."""
+    published, stale = defaultdict[str, set[PortNumber]](set), []
+    for each in round.mirror.all(Publication):
+        if each.service in balancers and each.name.startswith(names.OWN):
+            number = PortNumber(each.public_number, each.target_port, each.protocol)
+            if number in balancers[each.service].node_ports:
+                published[each.service].add(number)
+            else:
+                stale.append(each.id)
+    await round.intent.published.unpublish_all(stale)
+    return published
+
+
+async def _publish(round: Round, service: Service, number: PortNumber) -> None:
+    intent = round.intent
+    gateways: Collection[str] = [
+        each.gateway.network for each in await routers_on(intent.store, service.network) if each.gateway
+    ]
+    if not gateways:
+        raise IntentError("the pods' router has no gateway", "run 'plait-kubernetes node' again")
+    external, *_ = (await network_names(intent.store, gateways, project=intent.project)).values()
+    name = f"{names.OWN}{number.number}-{number.protocol}"
+    await intent.published.publish(number, name=name, network=external, service=service.id)

@@ -1,0 +1,126 @@
+"""Services and EndpointSlices in the store."""
+
+from tests.lab.kubernetes.objects import namespace, pod, policy, service
+from tests.unit.manifest.stores import apply, revision
+
+from plait.model.services import Affinity
+
+
+def web(name="shop/web", address="10.96.0.80", **spec):
+    ports = spec.pop("ports", [{"name": "http", "port": 80, "targetPort": "http"}])
+    return service(name, {}, *ports, clusterIPs=[address] if isinstance(address, str) else address, **spec)
+
+
+def endpoints(name, port, *found, family="IPv4"):
+    metadata = {"name": name, "namespace": "shop", "labels": {"kubernetes.io/service-name": "web"}}
+    ports = [{"name": "http", "port": port}]
+    return {
+        "kind": "EndpointSlice",
+        "metadata": metadata,
+        "addressType": family,
+        "ports": ports,
+        "endpoints": list(found) or None,
+    }
+
+
+def endpoint(address, pod_name=None, **conditions):
+    target = {"targetRef": {"kind": "Pod", "namespace": "shop", "name": pod_name}} if pod_name else {}
+    return {"addresses": [address], "conditions": conditions} | target
+
+
+async def backends(world):
+    """Return each backend's target port, negative if it is drained, by its first address."""
+    found = (each.backend for each in (await world.intent.services.state("web.shop.svc")).backends)
+    return {each.ips[0]: each.ports[0].target * (-1 if each.is_draining else 1) for each in found}
+
+
+async def test_endpoints_become_backends_with_their_own_targets(world):
+    a, b, c = [await world.start(pod(f"shop/{each}", "h1")) for each in "abc"]
+    world.apply(
+        web(address=["10.96.0.80", "fd00:96::80"], sessionAffinity="ClientIP", internalTrafficPolicy="Local"),
+        endpoints(
+            "old", 8080, endpoint(a.ips[0], "a"), endpoint(c.ips[0], "c", ready=False), endpoint("192.0.2.7")
+        ),
+        endpoints("old6", 8080, endpoint(a.ips[1], "a"), family="IPv6"),
+        endpoints("new", 8081, endpoint(b.ips[0], "b")),
+        endpoints("empty", 1),
+        endpoints("names", 80, endpoint("example.com"), family="FQDN"),
+    )
+    assert await world.sync() == {}
+    assert await backends(world) == {a.ips[0]: 8080, b.ips[0]: 8081, c.ips[0]: -8080, "192.0.2.7": 8080}
+    stored = await world.intent.services.get("web.shop.svc")
+    assert (stored.ips, stored.affinity, stored.is_local) == (
+        ("10.96.0.80", "fd00:96::80"),
+        Affinity.CLIENT,
+        True,
+    )
+    settled = await revision(world.intent)
+    await world.sync()
+    assert await revision(world.intent) == settled
+
+
+async def test_terminating_pods_take_connections_only_without_a_ready_one(world):
+    a, b = [await world.start(pod(f"shop/{each}", "h1")) for each in "ab"]
+    ending = endpoint(a.ips[0], "a", ready=False, serving=True, terminating=True)
+    for is_ready, wanted in ((True, [-80, 80]), (False, [80, -80])):
+        world.apply(
+            web(), endpoints("all", 80, ending, endpoint(b.ips[0], "b", ready=is_ready, serving=is_ready))
+        )
+        await world.sync()
+        assert await backends(world) == dict(zip((a.ips[0], b.ips[0]), wanted, strict=True))
+
+
+async def test_an_address_that_has_left_its_pod_is_no_backend(world):
+    other = await world.start(pod("shop/other", "h1"))
+    world.apply(pod("shop/a", "h1"), web())
+    world.apply(endpoints("all", 80, endpoint(other.ips[0], "gone"), endpoint("10.244.9.9", "a")))
+    await world.sync()
+    assert await backends(world) == {}
+
+
+async def test_addresses_and_node_ports_pass_to_other_services_in_one_round(world):
+    def both(one, other):
+        for name, number in (("shop/web", one), ("shop/tasks", other)):
+            world.apply(web(name, f"10.96.0.{number}", ports=[{"port": 80, "nodePort": 30000 + number}]))
+
+    for order in ((1, 2), (2, 1)):
+        both(*order)
+        assert await world.sync() == {}
+    stored = await world.intent.services.get("web.shop.svc")
+    assert (stored.ips, (await world.intent.published.get("k8s.30002-tcp")).service) == (
+        ("10.96.0.2",),
+        stored.id,
+    )
+    world.apply(web(address="10.96.0.2", ports=[{"port": 81, "nodePort": 30002}]), web("shop/tasks", "None"))
+    assert await world.sync() == {}
+    assert [(each.number, each.target_port) for each in await world.intent.published.list()] == [(30002, 81)]
+    assert len(await world.intent.services.list()) == 1
+
+
+async def test_a_refused_service_is_removed_and_the_others_stay(world):
+    world.apply(web(), web("shop/fine", "10.96.0.81", type="LoadBalancer"), web("shop/far", "10.97.0.1"))
+    await world.sync()
+    world.apply(web(ports=[{"name": f"p{each}", "port": each} for each in range(1, 34)]))
+    refusals = await world.sync()
+    assert "33 ports" in refusals["Service shop/web"]
+    assert "ClusterIP 10.97.0.1 lies outside 10.96.0.0/16" in refusals["Service shop/far"]
+    assert "LoadBalancer" in refusals["Service shop/fine"]
+    assert [each.name for each in await world.intent.services.list()] == ["fine.shop.svc"]
+
+
+async def test_pruning_a_project_leaves_the_objects_of_kubernetes(world):
+    place = "n" * 63
+    port = await world.start(pod("shop/a", "h1"))
+    await world.intent.ports.set(port.id, device="p0123-012345678")
+    world.apply(namespace(place), web(f"{place}/{'s' * 63}", "10.96.0.2"))
+    world.apply(
+        web(ports=[{"name": "http", "port": 80, "nodePort": 30080}]),
+        endpoints("all", 80, endpoint("192.0.2.7")),
+    )
+    world.apply(policy("shop/a", {}, ingress=[{"from": [{"ipBlock": {"cidr": "192.0.2.0/24"}}]}]))
+    assert await world.sync() == {}
+    await world.intent.ports.delete("host-h2")
+    await world.intent.ports.set("host-h1", device="p0123-abcdefabc")
+    settled = await revision(world.intent)
+    report = await apply(world.intent, "{}", prune=True)
+    assert await revision(world.intent) == settled, report
