@@ -15,6 +15,7 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.https.stage import Stage
 from tests.support.daemons.caddy import Answer
 
+from plait.features.https.proxy.addresses import dialled_ports
 from plait.features.https.proxy.caddy_config import STREAMS_OUTLIVE_RELOAD
 from plait.lab.image import PAGE
 from plait.lab.waiting import wait_until
@@ -159,7 +160,8 @@ def test_commands_change_the_port_of_a_service_and_lose_no_request(lab, stage: S
     plait(h1, "backend", "add", "shop", "app")
     plait(h1, "http", "create", name, "--service=shop")
     with requests(stage, name) as answers:
-        for ports in (["82:80"], ["82:80", "83:80"], ["83:80"]):
+        dialled = f"{dialled_ports([name])[name]}:80"
+        for ports in (["82:80"], ["82:80", dialled], [dialled]):
             plait(h1, "service", "set", "shop", *(f"--port={each}" for each in ports))
             assert {stage.browser.request(name, stage.h1).status for _ in range(10)} == {200}
     assert answers.keys() == {Answer(200, PAGE.decode())}

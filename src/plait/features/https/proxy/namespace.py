@@ -69,7 +69,7 @@ class Wiring:
                 targets = ", ".join(f"{each.alias} : {each.address}" for each in own)
                 aliases = ", ".join(f'"{each.interface}" . {each.address} : {each.alias}' for each in own)
                 leaving.append(
-                    f"ct status dnat {ip} saddr set {ip} daddr map {{ {sources} }} "
+                    f"ct mark 1 {ip} saddr set {ip} daddr map {{ {sources} }} "
                     f"{ip} daddr set {ip} daddr map {{ {targets} }} accept"
                 )
                 arriving.append(
@@ -87,9 +87,10 @@ class Wiring:
         )
 
     def _dnat(self) -> Iterator[str]:
+        """The mark lets a connection leave. Its status would lack `dnat` if both ports are equal."""
         for (alias, dialled), port in self.ports.items():
             ip = _IP[version_of(alias)]
-            yield f"{ip} daddr {alias} tcp dport {dialled} dnat {ip} to {Target(alias, port)}"
+            yield f"{ip} daddr {alias} tcp dport {dialled} ct mark set 1 dnat {ip} to {Target(alias, port)}"
 
     def routes(self) -> dict[str, str]:
         """Return the arguments of the route to each alias and peer. Without one, connections fail at once."""
