@@ -23,8 +23,7 @@ _HOSTS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a device's port that is plugged in here."""
-    port = lens.port(id)
-    if port is None or device_of(port) is None or (ofport := lens.ofport(id)) is None:
+    if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or device_of(port) is None:
         return
     yield flow(Table.EXIT, CONFINED_PRIORITY, match(in_port=ofport), b"")
     yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, eth_dst=_HOSTS), b"")
