@@ -58,7 +58,7 @@ INTENT = Trait.OBJECT | Trait.OF_PROJECT
 
 @dataclass(frozen=True)
 class RecordKind:
-    """The records whose keys have a `pattern`; an object's placeholders are the names of its fields."""
+    """The records whose keys have a `pattern`; an object's placeholders are the names of its attributes."""
 
     pattern: str
     traits: Trait

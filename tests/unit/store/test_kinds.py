@@ -49,8 +49,8 @@ def test_no_earlier_pattern_takes_the_keys_of_a_kind(kind: RecordKind) -> None:
     assert kind_at(kind.key("1", "2", "3")) is kind
 
 
-def test_the_placeholders_of_an_object_are_its_fields() -> None:
-    assert [kind for kind in kinds_with(OBJECT) if set(kind.fields) - {*kind.type.__struct_fields__}] == []
+def test_the_placeholders_of_an_object_are_its_attributes() -> None:
+    assert [kind for kind in kinds_with(OBJECT) if set(kind.fields) - {*dir(kind.type)}] == []
 
 
 def test_the_kinds_of_one_folder_are_all_in_bundles_or_all_not() -> None:
