@@ -121,8 +121,8 @@ def _has(traffic, protocol, port):
     """Whether a set of connections, as the judge prints it, has that port."""
     if traffic == "All connections":
         return True
-    protocols, ports = re.fullmatch(r"\{protocols:([A-Z,]+?)(?:,dst_ports:([\d,-]+))?\}", traffic).groups()
+    protocols, ports = re.fullmatch(r"\{protocols:([A-Z, ]+?)(?:,dst_ports:([\d,-]+))?\}", traffic).groups()
     ranges = re.findall(r"(\d+)(?:-(\d+))?", ports or "1-65535")
-    return protocol in protocols.split(",") and any(
+    return protocol in protocols.split(", ") and any(
         int(first) <= port <= int(last or first) for first, last in ranges
     )
