@@ -10,6 +10,7 @@ from tests.lab.names.test_resolver import resolver_of, state_of_names
 from tests.lab.observe.conftest import do
 from tests.support.flowwatch import FlowWatch
 from tests.support.internet import OTHER_PORT, connect, echoes, query, resolve, retransmits, upstream_of
+from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.intent.cluster.host_states import host_states
 from plait.lab.outside import FAR_V6, GATEWAY_V4
@@ -30,6 +31,17 @@ def test_first_connections_lose_no_packet_and_none_to_another_name_passes(world:
         with connect(end, resolve(end, f"{label}.n{names}.example.com", by_tcp=number % 7 == 0)) as first:
             assert (retransmits(first), echoes(first)) == (0, True), label
     assert not [name for name in world.internet.asked if "secret" in name]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("label", ["v4-250", "v6-9000"])
+def test_the_first_datagram_to_an_allowed_name_passes(world: World, label: str) -> None:
+    end = world.member(world.group("--domain *.example.com --protocol udp --port 5002"))
+    name = f"{label}.udp.example.com"
+    address = resolve(world.free, name)
+    with UdpEcho(world.lab.outside.far, address):
+        assert not udp_ask(end.namespace, address, b"unresolved", attempts=1)
+        assert udp_ask(end.namespace, resolve(end, name), b"resolved", attempts=1, wait_s=20)
 
 
 @pytest.mark.slow
