@@ -367,7 +367,13 @@ async def _why(probe: Probe, intent: Intent) -> WhyVerdict:
 def _expected(stage: Stage, probe: Probe, answer: WhyVerdict, has_routes_back: bool) -> Seen | None:
     """Return the server and the client's address there, as far as `why` names them; None: no answer."""
     needs_route = any(prefix in each for prefix in ROUTED_V6 for each in answer.conditions)
-    if not answer.passes or (needs_route and not has_routes_back):
+    # The lab's gateway routes no other prefix to a router.
+    others = (each for each in answer.conditions if not any(prefix in each for prefix in ROUTED_V6))
+    if (
+        not answer.passes
+        or any("of router" in each for each in others)
+        or (needs_route and not has_routes_back)
+    ):
         return None
     if probe.protocol is Protocol.ICMP:
         return Seen("", "")

@@ -8,6 +8,7 @@ from tests.histories.worlds import ME, full_world
 from tests.pinned.world import HOSTS, World
 from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
+from tests.trace.test_gateway_routes import routing
 
 from plait.apps.taps import DROPS
 from plait.features.devices.model import LINK_PREFIX
@@ -47,6 +48,7 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     yield "the world's h1, with what its agent has learned", _changed(view, _learned(view))
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
+    yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))
     numbered = DirectConnection("h3", 50001, ConnectionEnds(4, "udp", "blue1", 53, "red3", 7), 7)
     single = DirectLink(
         direct_scene.PHYSICAL, "02:dd:00:00:00:03", (DirectRange("172.17.0.3/32", "172.17.0.254"),)

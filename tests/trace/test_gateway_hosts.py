@@ -186,7 +186,7 @@ def test_a_published_port_of_the_gateway_host_leads_back_to_who_came_from_there(
     assert (by, ends_of(arrived(end, A))) == ("h1", ends_of(tcp(at, 8080, own, 4000)))
 
 
-def test_untranslated_packet_does_not_pass_a_gateway_host() -> None:
+def test_routed_ipv6_and_ipv4_without_egress_pass_no_gateway_host() -> None:
     routed = from_inside(A, tcp(A.ip6, 4000, CLIENT[1], 80))
     by, end = world(router("h2", v6=V6Egress.ROUTED)).sent("h1", 1, routed)
     assert (by, ends_of(out(end))) == ("h1", ends_of(routed))

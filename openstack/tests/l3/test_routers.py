@@ -17,6 +17,7 @@ from neutron_lib.plugins import directory
 from plait.intent import Intent
 from plait.model.external import RouterGateway
 from plait.model.qos import Qos
+from plait.store import keys
 from plait.store.memory import MemoryStore
 from plait_neutron import sync
 from plait_neutron.l3 import gateway_hosts
@@ -121,6 +122,47 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
             assert (none.hosts, none.addresses, none.snat) == ((), (), False)
 
         with_settler(self.hosts, work)
+
+    @pytest.mark.slow
+    def test_a_gateway_changes_in_place_with_its_hosts_and_its_snat(self) -> None:
+        async def work(settler: Settler) -> None:
+            async def way_out() -> RouterGateway:
+                assert await settler.settle(await audit.differing()) == {}
+                assert await audit.differing() == []
+                gateway = (await settler.plait.routers.get(self.router)).gateway
+                assert gateway is not None
+                return gateway
+
+            async def since() -> int:
+                """Return the revision at which the router's claim of its address was written."""
+                key = keys.address(before.addresses[0].subnet, before.addresses[0].address)
+                return (await settler.plait.store.get([key])).items[key].revision
+
+            audit = Audit(settler)
+            before = await way_out()
+            claimed = await since()
+            self._enable(before.hosts[-1], is_enabled=False)
+            assert before.hosts[-1] not in (await way_out()).hosts
+            without_snat = {"network_id": self.outside, "enable_snat": False}
+            self.cloud.update("router", self.router, external_gateway_info=without_snat)
+            after = await way_out()
+            assert all(map(after.is_routed, ("10.0.0.0/24", "fd00::/64", "2001:db8::/64")))
+            assert (after.addresses, after.mac, await since()) == (before.addresses, before.mac, claimed)
+
+        with_settler(self.hosts, work)
+
+    @pytest.mark.slow
+    def test_actions_for_several_gateways_are_refused_with_the_reason(self) -> None:
+        body = {"external_gateways": [{"network_id": self.outside}]}
+        for verb in ("add", "update", "remove"):
+            action = f"{verb}_external_gateways"
+            request = self.new_action_request("routers", body, self.router, action, as_admin=True)
+            answer = request.get_response(self.api)
+            assert (answer.status_int, "has one external gateway" in answer.text) == (400, True)
+            # Inside of "router", Neutron itself refuses the attribute.
+            request = self.new_action_request("routers", {"router": body}, self.router, action, as_admin=True)
+            answer = request.get_response(self.api)
+            assert (answer.status_int, "external_gateways" in answer.text) == (400, True), answer.text
 
     @pytest.mark.slow
     def test_routers_that_lead_out_are_settled_when_an_agent_is_disabled_or_enabled(self) -> None:

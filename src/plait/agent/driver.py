@@ -45,7 +45,7 @@ from plait.intent.errors import some
 from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.policy import GROUPS_CONTAINERS
-from plait.model.routers import ROUTES_MULTICAST
+from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
@@ -62,6 +62,7 @@ _ABILITIES = (
     DISABLES,
     CONFIRMS,
     ROUTES_MULTICAST,
+    ROUTES_V4,
     ANSWERS_PROBES,
     RETURNS_ECHOES,
     GROUPS_CONTAINERS,

@@ -2,12 +2,13 @@
 
     ROUTE     a gateway --> the external network's prefixes, 0.0.0.0/0 and ::/0 --> EXIT
               a static route with a next hop there --> the same; OUTSIDE: to that next hop
+              a route that ends at another router's gateway --> the same, as that router
               a ping of this host's own address there --> LOCAL
     EXIT_NEW  a new connection that was not translated --> its sender gets an error: no route
 
 Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
 that have no egress themselves. Floating IPs and IPv6 without translation leave by the endpoint's own host,
-even if the router has gateway hosts.
+even if the router has gateway hosts; IPv6 takes those only from a host without an uplink.
 """
 
 from collections.abc import Container, Iterator
@@ -24,7 +25,7 @@ from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
 from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
 from plait.model.routers import Router, StaticRoute
-from plait.model.topology import span
+from plait.model.topology import Route, span
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
@@ -94,13 +95,7 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
     if external is None:
         return
     of_router = ROUTER.is_(router.vni)
-    actions = dec_ttl() + NETWORK.set(external.vni)
-    mtu_bytes = uplink_mtu_bytes(external)
-    if router.gateway is not None and router.gateway.hosts:
-        mtu_bytes = min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes)
-    if mtu_bytes < largest_bytes:
-        actions += check_mtu(mtu_bytes)
-    out = instructions(apply(actions), goto(Table.EXIT))
+    out = instructions(apply(_leaving(lens, router, external, largest_bytes)), goto(Table.EXIT))
     on_link = [subnet.prefix for subnet in lens.subnets(external.id)]
     by_others = [each.destination for each in _statics(lens, router, external)]
     for prefix in {*_DEFAULT.values(), *on_link, *by_others}:
@@ -108,8 +103,7 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
             # Packets that routers elsewhere send here are for endpoints, never for egress.
             asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
             yield flow(Table.ROUTE, route_priority(span(prefix).bits), asked, out)
-    for eth_type in IP_TYPES:
-        yield flow(Table.EXIT_NEW, 10, match(**of_router, **NEW, eth_type=eth_type), NO_ROUTE)
+    yield from _untranslatable(router)
     if (exit := lens.exit(external.id)) is not None:
         for each in exit.addresses:
             ping = {
@@ -118,3 +112,32 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
                 **ECHO_REQUESTS[version_of(each.address)],
             }
             yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**ping), goto(Table.LOCAL))
+
+
+def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
+    """Yield the flows of a route that ends at another router's gateway, if that serves this router."""
+    other = None if route.out_by is None else lens.router(route.out_by)
+    external = None if other is None or other.gateway is None else lens.network(other.gateway.network)
+    if other is None or external is None:
+        return
+    served = ((each.router, each.version) for each in lens.served_by(other.id))
+    if (router.id, span(route.prefix).version) not in served:
+        return
+    asked = match(**ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0), **prefix_match(route.prefix, "dst"))
+    as_other = apply(ROUTER.set(other.vni), _leaving(lens, other, external, largest_bytes))
+    yield flow(Table.ROUTE, route_priority(route.bits), asked, instructions(as_other, goto(Table.EXIT)))
+    yield from _untranslatable(other)
+
+
+def _leaving(lens: Lens, router: Router, external: Network, largest_bytes: int) -> bytes:
+    """Return the actions that take a packet into the router's external network."""
+    actions = dec_ttl() + NETWORK.set(external.vni)
+    mtu_bytes = uplink_mtu_bytes(external)
+    if router.gateway is not None and router.gateway.hosts:
+        mtu_bytes = min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes)
+    return actions + check_mtu(mtu_bytes) if mtu_bytes < largest_bytes else actions
+
+
+def _untranslatable(router: Router) -> Iterator[Flow]:
+    for eth_type in IP_TYPES:
+        yield flow(Table.EXIT_NEW, 10, match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)

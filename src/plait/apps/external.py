@@ -30,6 +30,7 @@ from plait.model.host_uplink import GATEWAY_MAC, is_closed, is_host_uplink, tunn
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.view.lens import Lens
+from plait.model.view.router_peers import gateway_hosts
 from plait.wire.internet import PROTO_GRE, PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, move, nat, output, set_field
 from plait.wire.openflow.oxm import Value, match
@@ -72,17 +73,18 @@ def here_too(external: Network, address: dict[str, Value], mac: int) -> Flow:
     looked up again. A fragment has waited for its datagram when it was translated.
     """
     to_address = match(**NETWORK.is_(external.vni), **address)
-    return flow(Table.OUTSIDE, _HERE_PRIORITY, to_address, _back_in(mac))
+    return flow(Table.OUTSIDE, _HERE_PRIORITY, to_address, back_in(mac))
 
 
 def from_beside(lens: Lens, external: Network, address: dict[str, Value], mac: int) -> Iterator[Flow]:
     """To such an address from an endpoint of this host on the external network itself: it comes in, too."""
     if lens.takes_part(external.id):
         to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **address)
-        yield flow(Table.GATEWAY, _HERE_PRIORITY, to_address, _back_in(mac))
+        yield flow(Table.GATEWAY, _HERE_PRIORITY, to_address, back_in(mac))
 
 
-def _back_in(mac: int) -> bytes:
+def back_in(mac: int) -> bytes:
+    """Return the instructions by which a packet comes in again, for `mac`."""
     actions = (
         set_field("eth_dst", mac),
         set_field("in_port", CAME_BACK_IN),
@@ -150,9 +152,13 @@ def _outside(external: Network, subnet: Subnet) -> Iterator[Flow]:
 
 
 def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
-    """Return the smallest MTU of this host's networks that can leave by the external one."""
-    interfaces = [each for router in lens.gateways_to(external.id) for each in lens.answers_for(router.id)]
-    networks = {each.network for each in interfaces if lens.takes_part(each.network)}
+    """Return the smallest MTU of the networks whose packets leave this host by the external one."""
+    networks = {
+        each.network
+        for router in lens.gateways_to(external.id)
+        for each in lens.answers_for(router.id)
+        if lens.takes_part(each.network) or lens.here_is() in gateway_hosts(router)
+    }
     known = [network for id in sorted(networks) if (network := lens.network(id)) is not None]
     sizes = [size for network in known if (size := lens.mtu_bytes(network)) is not None]
     return min(sizes, default=uplink_mtu_bytes(external))

@@ -21,7 +21,7 @@ from plait.apps import nat_exceptions
 from plait.apps.egress import outside
 from plait.apps.external import from_beside, here_too
 from plait.apps.gateway_hosts import answers
-from plait.apps.ingress import IngressTarget, delivered, entered, going_into, inside
+from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
 from plait.apps.qos import through
 from plait.apps.snat import answered, leaving, shared
 from plait.flows.address_numbers import mac_number, packed, prefix_match
@@ -31,7 +31,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, Publication, V6Egress
+from plait.model.external import FloatingAddress, Publication
 from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, nat
@@ -62,10 +62,8 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
 
 def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
     """Whether the outside reaches an endpoint at its own address, too (`snat.py`)."""
-    routers = filter(None, (lens.router(each.router) for each in lens.interfaces_on(to.network.id)))
-    return ":" in address and any(
-        each.gateway and each.gateway.v6_way(address) is V6Egress.ROUTED for each in routers
-    )
+    gateways = gateways_on(lens, to.network.id)
+    return ":" in address and any(each.gateway.is_routed(address) for each in gateways)
 
 
 def floating(lens: Lens, id: str) -> Iterator[Flow]:

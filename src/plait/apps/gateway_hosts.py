@@ -1,13 +1,13 @@
 """A router with gateway hosts: what leaves it goes to the first of them that lives, and leaves as the router.
 
 On the endpoint's host
-    EXIT_NEW        what nothing else translates --> a fast-failover group: the first gateway host that lives,
+    EXIT_NEW        what nothing else sends out --> a fast-failover group: the first gateway host that lives,
                     by a tunnel with the router's VNI; the switch itself sees that one is gone (BFD)
 On a gateway host, whether it is the first or not
     CLASSIFY        from a tunnel, with the router's VNI --> EXIT
-    EXIT            in the zone of all that leave with the router's addresses --> LEAVE
+    EXIT            in the zone of all that leave with the router's addresses, or untranslated --> LEAVE
     ENTER           to the router's address --> ENTER_FIT: by its connection, in the same zone
-    ENTER_BACKEND   to a network of the router's --> NEIGHBOUR, and on as any packet
+    ENTER_BACKEND   to the inside --> by the router's routes (`gateway_routes.py`)
                     of a connection that is not known here --> the next gateway host that lives: its EXIT, and
                     there once more by its connection
 On the first that lives
@@ -20,28 +20,49 @@ come back knows nothing of what began meanwhile, and is where the outside sends 
 """
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
-from plait.apps import nat_exceptions
+from plait.apps import gateway_routes, nat_exceptions
 from plait.apps.external import CAME_BACK_IN, from_beside, here_too
 from plait.apps.snat import answered, leaving
-from plait.flows.actions import LARGEST_MTU_BYTES, TO_DESTINATION, check_mtu, tunnel_to
+from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.model.entities import Network
-from plait.model.external import RouterGateway, V6Egress
-from plait.model.routers import Router, RouterInterface
+from plait.model.external import UNIQUE_LOCAL, RouterGateway, V6Egress
+from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
-from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, group, instructions, nat, output, set_field
+from plait.wire.openflow.actions import (
+    apply,
+    ct,
+    dec_ttl,
+    goto,
+    group,
+    instructions,
+    nat,
+    output,
+    resubmit,
+    set_field,
+)
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 
 _GROUPS = {4: 0x80000000, 6: 0x81000000}
 _GROUPS_OF_OTHERS = {4: 0x82000000, 6: 0x83000000}
+_GROUPS_OF_ROUTED = {4: 0x84000000, 6: 0x85000000}
 """Ids of the groups: these and the router's VNI; those of multicast are below."""
+
+
+class _Sources(NamedTuple):
+    """Senders that a gateway treats alike. Of those that a packet matches, the highest `rank` counts."""
+
+    rank: int
+    fields: dict[str, Value]
+    is_routed: bool
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow | Group]:
@@ -53,18 +74,15 @@ def router(lens: Lens, id: str) -> Iterator[Flow | Group]:
     external = lens.network(gateway.network)
     if external is None or external.physical is None:
         return
-    interfaces = [each for each in lens.answers_for(id) if each.router == id]
-    versions = [version for version in (4, 6) if _address(gateway, version) is not None]
-    if any(lens.takes_part(each.network) for each in interfaces):
+    versions = [version for version in (4, 6) if gateway.address(version) is not None]
+    if any(lens.takes_part(each.network) for each in lens.served_by(id)):
         for version in versions:
-            yield from _to_a_host(lens, router, gateway, external, version)
+            for sources in _sources(gateway, version):
+                yield from _to_a_host(lens, router, gateway, external, version, sources)
     if lens.here_is() in gateway.hosts and lens.uplink(external) is not None:
         yield from _from_tunnels(lens, router, external)
         for version in versions:
             yield from _here(lens, router, gateway, external, version)
-            for interface in interfaces:
-                if interface.version == version:
-                    yield from _back_into(lens, router, external, interface)
 
 
 def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
@@ -82,32 +100,37 @@ def _preferred(lens: Lens, gateway: RouterGateway) -> list[str]:
     return sorted(gateway.hosts, key=lens.is_unattended)
 
 
+def _sources(gateway: RouterGateway, version: int) -> Iterator[_Sources]:
+    """Yield the senders of an IP version that have egress by the gateway hosts."""
+    everything: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
+    if version == 4 and (gateway.snat or gateway.routes_v4):
+        yield _Sources(0, everything, gateway.routes_v4)
+    if version == 6:
+        yield _Sources(0, everything, gateway.v6 is V6Egress.ROUTED)
+        if gateway.v6_way(UNIQUE_LOCAL) is not gateway.v6:
+            yield _Sources(1, prefix_match(UNIQUE_LOCAL, "src"), gateway.is_routed(UNIQUE_LOCAL))
+
+
 def _to_a_host(
-    lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int
+    lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, sources: _Sources
 ) -> Iterator[Flow | Group]:
     hosts = in_order(_preferred(lens, gateway), here=lens.here_is(), leads_out=lens.peer_states().leads_out)
-    buckets = [
-        made
-        for host in hosts
-        if (made := _bucket(lens, router, gateway, external, host, version)) is not None
-    ]
+    out = resubmit(Table.LEAVE) if sources.is_routed else _as_router(lens, router, gateway, version)
+    buckets = [made for host in hosts if (made := _bucket(lens, router, external, host, out)) is not None]
     if not buckets:
         return
-    number = _GROUPS[version] | router.vni
+    number = (_GROUPS_OF_ROUTED if sources.is_routed else _GROUPS)[version] | router.vni
     yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
     # Don't match the connection's state in the port's own zone: the packet was not translated there.
-    leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), "eth_type": ETH_TYPES[version]}
-    yield flow(Table.EXIT_NEW, 90, match(**leaving), apply(group(number)))
+    leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **sources.fields}
+    yield flow(Table.EXIT_NEW, 90 + sources.rank, match(**leaving), apply(group(number)))
 
 
-def _bucket(
-    lens: Lens, router: Router, gateway: RouterGateway, external: Network, host: str, version: int
-) -> bytes | None:
-    """Return the egress by that host; None while there is none."""
+def _bucket(lens: Lens, router: Router, external: Network, host: str, out: bytes | None) -> bytes | None:
+    """Return the egress by that host, which is `out` for this one; None while there is none."""
     if host == lens.here_is():
         uplink = lens.uplink(external)
-        as_router = _as_router(lens, router, gateway, version)
-        return None if uplink is None or as_router is None else bucket(as_router, watch_port=uplink)
+        return None if uplink is None or out is None else bucket(out, watch_port=uplink)
     return _there(lens, external, host, router.vni)
 
 
@@ -121,7 +144,7 @@ def _there(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
 
 
 def _as_router(lens: Lens, router: Router, gateway: RouterGateway, version: int) -> bytes | None:
-    address, zone = _address(gateway, version), lens.shared_zone(f"router/{router.id}")
+    address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     if address is None or zone is None:
         return None
     # Without a range a port that is free stays as it is: the next host comes to the same, and what has begun
@@ -142,16 +165,20 @@ def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flo
 def _here(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int
 ) -> Iterator[Flow | Group]:
-    address, zone = _address(gateway, version), lens.shared_zone(f"router/{router.id}")
+    address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     as_router = _as_router(lens, router, gateway, version)
     if address is None or zone is None or as_router is None or gateway.mac is None:
         return
-    mac, eth_type = mac_number(gateway.mac), ETH_TYPES[version]
+    mac = mac_number(gateway.mac)
     of_external = NETWORK.is_(external.vni)
     # From here on it is this host's packet, which may come in again and go to another host.
     came = {**of_external, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(1)}
-    out = apply(FROM_TUNNEL.set(0), as_router)
-    yield flow(Table.EXIT, 400, match(**came, eth_type=eth_type), out)
+    for sources in _sources(gateway, version):
+        out = apply(FROM_TUNNEL.set(0), resubmit(Table.LEAVE) if sources.is_routed else as_router)
+        yield flow(Table.EXIT, 400 + sources.rank, match(**came, **sources.fields), out)
+        if not sources.is_routed:
+            yield from nat_exceptions.pings_of_router(external, router, version)
+    yield from gateway_routes.routes(lens, router, external, mac, version)
     if version == 6:
         yield nat_exceptions.mtu_exiting(came)
     yield leaving({**of_external, **prefix_match(address, "src")}, mac)
@@ -164,7 +191,6 @@ def _here(
     fits = check_mtu(_smallest_mtu_bytes(lens, router, external))
     yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
     yield from nat_exceptions.mtu_entering(to, zone, fits)
-    yield from nat_exceptions.pings_of_router(external, router, version)
     yield from nat_exceptions.fragments_entering(to, fits)
     by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     known = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), by_connection)
@@ -192,26 +218,8 @@ def _of_others(
     yield flow(Table.EXIT, 410, match(**to, **FROM_TUNNEL.is_(1)), apply(as_router, by_connection))
 
 
-def _back_into(lens: Lens, router: Router, external: Network, interface: RouterInterface) -> Iterator[Flow]:
-    network = lens.network(interface.network)
-    if network is None:
-        return
-    inside = {**ROUTER.is_(router.vni), **prefix_match(interface.prefix, "dst")}
-    into = TO_DESTINATION[interface.version] + FROM_TUNNEL.set(0) + NETWORK.set(network.vni)
-    into += set_field("eth_src", mac_number(interface.mac))
-    back = instructions(apply(into), goto(Table.NEIGHBOUR))
-    yield flow(Table.ENTER_BACKEND, 100, match(**NETWORK.is_(external.vni), **inside), back)
-
-
 def _smallest_mtu_bytes(lens: Lens, router: Router, external: Network) -> int:
     """Return the smallest MTU of the router's networks and the external one."""
     networks = [lens.network(each.network) for each in lens.answers_for(router.id)]
     known = [each for each in (*networks, external) if each is not None]
     return min(size for each in known if (size := lens.mtu_bytes(each) or LARGEST_MTU_BYTES))
-
-
-def _address(gateway: RouterGateway, version: int) -> str | None:
-    """Return the router's own external address, of a family that it translates."""
-    is_translated = gateway.snat if version == 4 else V6Egress.NAT66 in (gateway.v6, gateway.v6_local)
-    addresses = [each.address for each in gateway.addresses if (":" in each.address) == (version == 6)]
-    return addresses[0] if addresses and is_translated else None

@@ -6,6 +6,7 @@ own zone, and sends it to the receiver's policy as if a router had sent it.
 The sender is in no domain: a machine outside with the address of a group's member is not that member.
 """
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, receiver, way_into
@@ -15,7 +16,8 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Network
-from plait.model.routers import RouterInterface
+from plait.model.external import RouterGateway
+from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -45,14 +47,30 @@ def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Netwo
     return IngressTarget(endpoint.mac_of(address), ofport, network, gateway, filter)
 
 
+class Egress(NamedTuple):
+    """An interface, and a router whose gateway its subnet uses: its own, or one that its routes lead to."""
+
+    interface: RouterInterface
+    router: Router
+    gateway: RouterGateway
+
+
+def gateways_on(lens: Lens, network: str) -> Iterator[Egress]:
+    """Yield the gateways that the subnets of a network use, those of the routers on it first."""
+    own = ((each, each.router) for each in lens.interfaces_on(network))
+    seen: set[tuple[str, str]] = set()
+    for interface, id in (*own, *lens.routed_out(network)):
+        router = lens.router(id)
+        if router is not None and router.gateway is not None and (interface.subnet, id) not in seen:
+            seen.add((interface.subnet, id))
+            yield Egress(interface, router, router.gateway)
+
+
 def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
-    """The interface on the network, of the address's subnet, whose router is on the external network."""
+    """The interface on the network, of the address's subnet, that leads to the external network."""
     wanted = span(address)
-    for interface in lens.interfaces_on(network):
-        router = lens.router(interface.router)
-        way_out = None if router is None else router.gateway
-        is_on_it = span(interface.prefix).covers(wanted)
-        if is_on_it and way_out is not None and way_out.network == external.id:
+    for interface, _, gateway in gateways_on(lens, network):
+        if gateway.network == external.id and span(interface.prefix).covers(wanted):
             return interface
     return None
 

@@ -21,12 +21,13 @@ from typing import NamedTuple
 import msgspec
 
 from plait.apps.balance import is_living
+from plait.apps.ingress import gateways_on
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.policy import Protocol
-from plait.model.routers import Router, RouterInterface
+from plait.model.routers import Router
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -174,9 +175,9 @@ def _port(lens: Lens, id: str) -> Iterator[Mapping]:
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
         return
-    for interface in lens.interfaces_on(port.network):
-        external = _translating(lens, interface)
-        if external is not None and (zone := lens.shared_zone(f"exit/{external}")) is not None:
+    for interface, _, gateway in gateways_on(lens, port.network):
+        external, is_translated = gateway.network, gateway.snat or interface.version == 6
+        if is_translated and (zone := lens.shared_zone(f"exit/{external}")) is not None:
             alias = str((alias_v6 if interface.version == 6 else alias_v4)(ofport, TRANSLATED))
             shared = _all(zone, original=OneWay(src=alias))
             own = _all(nat_zone(ofport), reply=OneWay(dst=alias))
@@ -188,15 +189,6 @@ def _all(zone: int, *, original: OneWay = _ANY, reply: OneWay = _ANY) -> tuple[F
     is_v6 = any(":" in address for address in (original.dst, original.src, reply.dst) if address is not None)
     protocols = (PROTO_TCP, PROTO_UDP, PROTO_SCTP) if is_v6 else (0,)
     return tuple(FlushConnections(zone, protocol=each, original=original, reply=reply) for each in protocols)
-
-
-def _translating(lens: Lens, interface: RouterInterface) -> str | None:
-    """The external network that packets leave for by this interface, translated: all of them, or some."""
-    router = lens.router(interface.router)
-    gateway = None if router is None else router.gateway
-    if gateway is None:
-        return None
-    return gateway.network if gateway.snat or interface.version == 6 else None
 
 
 _MAPPINGS_OF: dict[KeyKind, Callable[[Lens, str], Iterator[Mapping]]] = {

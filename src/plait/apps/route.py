@@ -4,7 +4,7 @@ to an address of its own, or of another router on a subnet that it reaches --> L
 a subnet          --> its network, by the interface there; the next hop is the packet's destination
 a static route    --> its next hop, an endpoint of a subnet of the router's
 several next hops --> a LINK by a hash of the connection; NEXT_HOP sends it on by that link
-anything else     --> EXIT, if the router has egress (`egress.py`)
+anything else     --> EXIT, if the router or the one that a route leads to has egress (`egress.py`)
 
 Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
 
@@ -85,7 +85,8 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
             largest_bytes = max(largest_bytes, lens.mtu_bytes(network) or 0)
     routes = lens.routes(id)
     for route in routes:
-        yield from _route(lens, of_router, route, largest_bytes)
+        out = list(egress.by_other(lens, router, route, largest_bytes))
+        yield from out or _route(lens, of_router, route, largest_bytes)
     yield from egress.routes(lens, router, {route.prefix for route in routes}, largest_bytes)
 
 
@@ -95,37 +96,52 @@ def _route(
     priority = route_priority(route.bits)
     destination = prefix_match(route.prefix, "dst")
     asked = match(**of_router, **destination)
-    known = [
-        (hop, network) for hop in route.hops if (network := lens.network(hop.interface.network)) is not None
-    ]
-    ways = [_way(lens, hop, network, largest_bytes) if _exists(lens, hop) else None for hop, network in known]
-    usable = [way for way in ways if way is not None]
-    if not route.hops:
+    if links := links_of(lens, route, largest_bytes=largest_bytes):
+        yield from by_links(priority, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
+    elif not route.hops:
         yield flow(Table.ROUTE, priority, asked, NO_ROUTE)
-    elif not known:
-        # It is about to be known; meanwhile no wider route may take its packets elsewhere.
-        yield flow(Table.ROUTE, priority, asked, b"")
-    elif not usable:
+    elif any(lens.network(hop.interface.network) for hop in route.hops):
         yield flow(Table.ROUTE, priority, asked, NO_HOST)
     else:
-        links = usable if len(usable) == 1 else _dealt(ways, usable)
-        yield from by_links(priority, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
+        # It is about to be known; meanwhile no wider route may take its packets elsewhere.
+        yield flow(Table.ROUTE, priority, asked, b"")
+
+
+def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: int | None = None) -> list[bytes]:
+    """Return the actions of each of a route's links; none while it has no usable next hop.
+
+    `largest_bytes`: the largest packet that may come. `mark` replaces the interface's MAC as the source, but
+    not on a physical network, whose switches would see it at many hosts.
+    """
+    ways = [
+        _way(lens, hop, network, largest_bytes, mark) if _exists(lens, hop) else None
+        for hop in route.hops
+        if (network := lens.network(hop.interface.network)) is not None
+    ]
+    usable = [way for way in ways if way is not None]
+    return usable if len(usable) <= 1 else _dealt(ways, usable)
 
 
 def by_links(
-    priority: int, asked: Mapping[str, Value], links: Sequence[bytes], onward: bytes
+    priority: int,
+    asked: Mapping[str, Value],
+    links: Sequence[bytes],
+    onward: bytes,
+    *,
+    tables: tuple[Table, Table] = (Table.ROUTE, Table.NEXT_HOP),
 ) -> Iterator[Flow]:
     """Route by one of `links` (actions), and `onward`; a hash of the connection chooses from several."""
+    first, second = tables
+    # Packets from outside have lost their hop in ENTER_FIT.
+    counted = dec_ttl() if first is Table.ROUTE else b""
     if len(links) == 1:
-        yield flow(Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), links[0]), onward))
+        yield flow(first, priority, match(**asked), instructions(apply(counted, links[0]), onward))
         return
     chosen = multipath(len(links), LINK.field, LINK.offset, LINK.bits)
-    yield flow(
-        Table.ROUTE, priority, match(**asked), instructions(apply(dec_ttl(), chosen), goto(Table.NEXT_HOP))
-    )
+    yield flow(first, priority, match(**asked), instructions(apply(counted, chosen), goto(second)))
     for number, way in enumerate(links):
         link = match(**asked, **LINK.is_(number))
-        yield flow(Table.NEXT_HOP, priority, link, instructions(apply(way), onward))
+        yield flow(second, priority, link, instructions(apply(way), onward))
 
 
 def _exists(lens: Lens, hop: Hop) -> bool:
@@ -137,10 +153,11 @@ def _dealt(ways: list[bytes | None], usable: list[bytes]) -> list[bytes]:
     return [way or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for way in ways]
 
 
-def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int) -> bytes:
+def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: int | None) -> bytes:
     """The actions that take a packet into the hop's network."""
     next_hop = TO_DESTINATION[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
-    actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", mac_number(hop.interface.mac))
+    source = mac_number(hop.interface.mac) if mark is None or network.physical is not None else mark
+    actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", source)
     mtu_bytes = lens.mtu_bytes(network)
     # Looking at the size costs the switch a second pass through the tables: only where it can matter.
     if mtu_bytes is not None and mtu_bytes < largest_bytes:

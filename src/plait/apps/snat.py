@@ -26,7 +26,7 @@ from itertools import chain
 from plait.apps import nat_exceptions
 from plait.apps.egress import ExternalHere, outside
 from plait.apps.external import from_beside, here_too, smallest_mtu_bytes
-from plait.apps.ingress import IngressTarget, delivered, entered, inside
+from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, inside
 from plait.apps.resolve import answering, watch_sender
 from plait.flows.actions import answer_with, check_mtu, to_agent
 from plait.flows.address_numbers import ipv4_number, mac_number, packed, prefix_match
@@ -39,7 +39,7 @@ from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
-from plait.model.external import V6Egress, ours
+from plait.model.external import ours
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -109,27 +109,21 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    for interface in lens.interfaces_on(endpoint.network):
-        router = lens.router(interface.router)
-        if router is None or router.gateway is None:
-            continue
-        here = outside(lens, router.gateway.network)
+    gateways = list(gateways_on(lens, endpoint.network))
+    for interface, router, gateway in gateways:
+        here = outside(lens, gateway.network)
         if here is None:
             continue
         own = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
         to = inside(lens, endpoint, own[0], here.network) if own else None
         if to is None:
             continue
-        if interface.version == 6 and router.gateway.v6_way(interface.prefix) is V6Egress.ROUTED:
-            beside = (
-                each for each in lens.interfaces_on(endpoint.network) if each.subnet == interface.subnet
-            )
-            others = filter(None, (lens.router(each.router) for each in beside if each.router != router.id))
-            is_rivalled = any(each.gateway is not None for each in others)
+        if interface.version == 6 and gateway.is_routed(interface.prefix):
+            is_rivalled = sum(each.interface.subnet == interface.subnet for each in gateways) > 1
             for address in own:
                 yield from _routed(lens, here, to, address, router if is_rivalled else None)
             yield from _translated(lens, here, to, router, TO_OURS.is_(1))
-        elif not router.gateway.hosts and (interface.version == 6 or router.gateway.snat):
+        elif not gateway.hosts and (interface.version == 6 or gateway.snat):
             yield from _translated(lens, here, to, router)
 
 

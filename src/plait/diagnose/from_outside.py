@@ -3,7 +3,7 @@
 a floating IP            its endpoint, at that endpoint's own host; or a port of it that is published, at a
                          gateway host
 a host's address         on an uplink, or its own: a port that is published there, at an endpoint or a service
-an endpoint's own        on a physical network; or IPv6 that a router forwards without NAT
+an endpoint's own        on a physical network; or one that a router routes without NAT, at a gateway host
 
 An external client is in no security group.
 """
@@ -24,7 +24,9 @@ from plait.diagnose.to_outside import (
     no_way_back,
     not_on_wire,
     route_back,
+    route_in,
     same_family,
+    topology_of,
 )
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
@@ -32,12 +34,13 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.external import AT_FLOATING, FloatingAddress, Publication, V6Egress
+from plait.model.external import AT_FLOATING, FloatingAddress, Publication
 from plait.model.host_uplink import PROXY, Listener, is_host_uplink, version_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.topology import span
+from plait.model.topology import Route, Topology
 from plait.model.verdict import Attempt
+from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.view_loader import NetworkSource, RouterSource, SnatAddressesSource
 
@@ -56,7 +59,8 @@ class Entering(msgspec.Struct):
     `attempt` is what the endpoint sees of it; `served` how a service deals it out, `port` and `arrival` are
     of an endpoint. `reason`: why it does not get in. `on_link`: the connection behind the host's own NAT,
     if it comes in by the host uplink. `condition`: what the outside must do, which Plait can't see.
-    `last_hop`: the gateway of the external network, unless the client is on that network.
+    `last_hop`: the gateway of the external network, unless the client is on that network. `next_hop`: the
+    router's address to which the outside has to route it.
     """
 
     client: str
@@ -73,6 +77,7 @@ class Entering(msgspec.Struct):
     on_link: OnLink | None = None
     condition: str = ""
     last_hop: str = ""
+    next_hop: str = ""
     reason: str = ""
 
 
@@ -117,7 +122,7 @@ class _IngressCheck:
         host = next((each for each in stored.hosts.values() if entering.address in each.addresses), None)
         if uplink is not None and host is not None:
             return await self._by_host_uplink(uplink, host.name)
-        for id in externals if ":" in entering.address else ():
+        for id in externals:
             if (reason := await self._routed(id)) is not None:
                 return reason
         return f"no external network has a subnet with {entering.address}, and none is routed to it"
@@ -252,31 +257,47 @@ class _IngressCheck:
         return entering.served.reason
 
     async def _routed(self, network: str) -> str | None:
-        """An endpoint's own IPv6 address; None unless a router connects it to the network without NAT."""
+        """An address inside; None unless a router connects it to the network without NAT."""
         records, stored, entering = self._records, self._stored, self._entering
         prefix = keys.gateway.prefix(network)
-        routers = [key.removeprefix(prefix) for key in (await records.store.snapshot(prefix)).items]
-        await records.reading.objects(RouterSource, routers)
-        for interface in stored.interfaces:
-            router = stored.routers.get(interface.router)
-            if router is None or router.gateway is None or router.gateway.network != network:
-                continue
-            is_routed = router.gateway.v6_way(interface.prefix) is V6Egress.ROUTED
-            if not is_routed or not span(interface.prefix).covers(span(entering.address)):
-                continue
-            external = stored.networks[network]
-            entering.network = external.name
-            entering.leads_to = "an endpoint's own address, which is routed outside"
-            owner = await records.owner_of(interface.subnet, entering.address)
-            for port in await records.read(Port, [keys.port(interface.network, owner)] if owner else []):
-                reason = await self._to_port(external, port, entering.address, entering.number)
-                entering.condition = route_back(stored, router, port, entering.address)
-                return reason
-            return _unassigned(entering)
+        ids = [key.removeprefix(prefix) for key in (await records.store.snapshot(prefix)).items]
+        await records.reading.objects(RouterSource, ids)
+        gateways = ((router, router.gateway) for id in ids if (router := stored.routers.get(id)))
+        routers = [router for router, gateway in gateways if gateway and gateway.is_routed(entering.address)]
+        await records.reading.behind([each.id for each in routers])
+        topology = Topology(stored.routers, stored.interfaces, stored.peerings)
+        for router in routers:
+            route = route_in(topology, router, entering.address)
+            # Without gateway hosts, only an endpoint's own host takes packets in.
+            if route is not None and (gateway_hosts(router) or route.hops[0].address is None):
+                return await self._by_route(stored.networks[network], router, route)
         return None
 
-    async def _to_port(self, network: Network, port: Port, inside: str, number: int) -> str:
-        """An endpoint, at its own host."""
+    async def _by_route(self, external: Network, router: Router, route: Route) -> str:
+        """An address that a router routes in: an endpoint's own, or one behind a next hop."""
+        records, stored, entering = self._records, self._stored, self._entering
+        entering.network = external.name
+        entering.leads_to = "an endpoint's own address, which is routed outside"
+        if router.gateway is not None and (own := router.gateway.address(version_of(entering.address))):
+            entering.next_hop = own
+            if reason := self._at_gateway_host(router):
+                return reason
+            if route_in(topology_of(stored), router, entering.client) and entering.client != entering.address:
+                return f"router {router.name!r} drops it, because its source {entering.client} is inside"
+        places = [(hop.interface.network, hop.address or entering.address) for hop in route.hops]
+        for network, address in places:
+            for port in await records.holders(network, address):
+                if address != entering.address:
+                    entering.leads_to = f"route {route.prefix} of router {router.name!r}, by {address}"
+                reason = await self._to_port(external, port, entering.address, entering.number, at=address)
+                entering.condition = route_back(stored, router, port, entering.address)
+                return reason
+        if route.hops[0].address is None:
+            return _unassigned(entering)
+        return f"no port has a next hop of route {route.prefix} of router {router.name!r}"
+
+    async def _to_port(self, network: Network, port: Port, inside: str, number: int, *, at: str = "") -> str:
+        """An endpoint, at its own host. `at`: its own address, if it is a next hop to `inside`."""
         stored, entering = self._stored, self._entering
         await self._records.at([port])
         await self._records.outside()
@@ -292,7 +313,8 @@ class _IngressCheck:
             lost = check.places(port, entering.address, entering.client)[0].reason
             misrouted = lost and f"its answer does not come back: {lost}"
         else:
-            no_way = no_uplink(stored, network, entering.host) or no_way_back(stored, network, port, inside)
+            no_way = no_uplink(stored, network, entering.host)
+            no_way = no_way or no_way_back(stored, network, port, at or inside)
             # A question without a client has the target in its place.
             misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
         return unready.get(port.id) or no_way or entering.arrival.reason or misrouted
@@ -303,12 +325,11 @@ def _unassigned(entering: Entering) -> str:
 
 
 def _has_outside(router: Router, network: Network, address: str) -> bool:
-    """Whether the router's gateway hosts answer for an address: only for those that they translate to."""
+    """Whether the router's gateway hosts answer for an address."""
     gateway = router.gateway
     if gateway is None or gateway.network != network.id:
         return False
-    translates = V6Egress.NAT66 in (gateway.v6, gateway.v6_local) if ":" in address else gateway.snat
-    return translates and any(each.address == address for each in gateway.addresses)
+    return any(each.address == address for each in gateway.addresses)
 
 
 def _on_link(

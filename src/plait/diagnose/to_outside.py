@@ -2,6 +2,7 @@
 
 a floating IP        its port's packets leave as it, by their own host
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
+other routed ones    IPv4, and IPv6 that its own host can't send: as they are, by a gateway host
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
 the host uplink      as its host's own address
@@ -16,7 +17,7 @@ from msgspec.structs import replace
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
-from plait.model.external import FloatingAddress, RouterGateway, V6Egress, is_unique_local, ours
+from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.host_uplink import (
     ABILITY,
     is_closed,
@@ -26,11 +27,13 @@ from plait.model.host_uplink import (
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.segments import physical_of
-from plait.model.topology import span
+from plait.model.topology import Route, Topology, span
 from plait.model.verdict import Attempt
-from plait.model.view.packet_path import external_routes, no_router_on
+from plait.model.view.packet_path import external_routes, inward_routes, longest_route, no_router_on
 from plait.model.view.records import PeerStates
-from plait.model.view.router_peers import first_living
+from plait.model.view.router_peers import first_living, gateway_hosts
+
+_ROUTED = "its own address, which is routed outside"
 
 
 class Leaving(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,15 +70,23 @@ def leave(
         return Leaving(router=router.name, network=gateway.network, reason=reason)
     leaving = Leaving(router=router.name, network=external.name)
     if is_host_uplink(external):
+        if reason := _not_served(stored, router, sender, source):
+            return replace(leaving, reason=reason)
         return _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
     floating = _floating(stored, sender, source, external)
     if floating is not None:
         way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
-    elif ":" in source and gateway.v6_way(source) is V6Egress.ROUTED and _is_ours(stored, external, target):
+    elif reason := _not_served(stored, router, sender, source):
+        way = (sender.host or "", "", "", reason)
+    elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
+        host, _, _, reason = _by_gateway_host(stored, gateway, router, sender, source)
+        way = (host, source, _ROUTED, reason)
+        note = _uncertainty(stored, gateway, router, sender)
+        leaving = replace(leaving, condition=route_back(stored, router, sender, source), note=note)
+    elif gateway.is_routed(source) and _is_ours(stored, external, target):
         way = _by_own_host(stored, sender, external, source)
-    elif ":" in source and gateway.v6_way(source) is V6Egress.ROUTED:
-        whose = "its own address, which is routed outside"
-        way = (sender.host or "", source, whose, _unannounced(stored, sender, source))
+    elif gateway.is_routed(source):
+        way = (sender.host or "", source, _ROUTED, _unannounced(stored, sender, source))
         leaving = replace(leaving, condition=route_back(stored, router, sender, source))
         if is_unique_local(source):
             leaving = replace(leaving, note=_no_route_back(source, router, external))
@@ -124,35 +135,59 @@ def not_on_wire(stored: Stored, network: Network, host: str) -> str:
 
 
 def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
-    """Return the route that the outside needs to an untranslated IPv6 address behind a router."""
+    """Return the route that the outside needs to an untranslated address behind a router."""
     gateway = router.gateway
     assert gateway is not None
     if external_subnet(stored, gateway.network, address) is not None:
         return ""
-    own = (each.prefix for each in stored.subnets.values() if each.network == port.network)
+    own = [each.prefix for each in stored.subnets.values() if each.network == port.network]
+    own += (each.destination for each in router.routes)
     prefix = next((each for each in own if span(each).covers(span(address))), address)
     network = stored.name_of("network", gateway.network)
-    condition = f"the routers of network {network!r} have {prefix} as an on-link route, without a next hop"
-    if (of_router := same_family((each.address for each in gateway.addresses), address)) is None:
-        return condition
-    return f"{condition}: packets that they route to {of_router} of router {router.name!r} are dropped"
+    if (of_router := gateway.address(version_of(address))) is not None:
+        return f"the routers of network {network!r} route {prefix} to {of_router} of router {router.name!r}"
+    return f"the routers of network {network!r} have {prefix} as an on-link route, without a next hop"
+
+
+def topology_of(stored: Stored) -> Topology:
+    """Return the topology of the routers that were read."""
+    return Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
+
+
+def route_in(topology: Topology, router: Router, address: str) -> Route | None:
+    """Return the route by which a router's gateway hosts send packets for an address in."""
+    inward = inward_routes(router, topology.routes(router.id), topology.served_by(router.id))
+    return longest_route(inward, address)
+
+
+def _not_served(stored: Stored, router: Router, sender: Port, source: str) -> str:
+    """Return why the router's gateway has no route back to a source; "" if it has."""
+    topology = topology_of(stored)
+    served = (each for each in topology.served_by(router.id) if each.version == version_of(source))
+    is_served = any(each.network == sender.network for each in served)
+    if is_served and (not gateway_hosts(router) or route_in(topology, router, source) is not None):
+        return ""
+    way_out = f"'plait router route add {router.name} PREFIX --next-hop ADDRESS' adds one"
+    return f"router {router.name!r} has no route back to {source}: {way_out}"
+
+
+def _needs_gateway_host(
+    stored: Stored, gateway: RouterGateway, sender: Port, source: str, external: Network
+) -> bool:
+    """Whether an untranslated packet leaves by a gateway host, because the sender's own can't send it."""
+    cannot = no_uplink(stored, external, sender.host or "") or _unannounced(stored, sender, source)
+    return bool(gateway.hosts) and (":" not in source or bool(cannot))
 
 
 def comes_back_in(stored: Stored, leaving: Leaving, source: str, target: str) -> bool:
     """Whether an answer that leaves returns to its client inside: only between addresses that are routed."""
-    interfaces = (each for each in stored.interfaces if span(each.prefix).covers(span(target)))
-    gateways = (
-        router.gateway for each in interfaces if (router := stored.routers.get(each.router)) is not None
-    )
-    return (
-        leaving.source == source
-        and ":" in target
-        and any(
-            each.v6_way(target) is V6Egress.ROUTED
-            and stored.name_of("network", each.network) == leaving.network
-            for each in gateways
-            if each is not None
-        )
+    topology = topology_of(stored)
+    return leaving.source == source and any(
+        router.gateway is not None
+        and router.gateway.is_routed(target)
+        and stored.name_of("network", router.gateway.network) == leaving.network
+        and route_in(topology, router, target) is not None
+        for router in topology.routers.values()
     )
 
 
@@ -189,13 +224,12 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
 
 def no_way_back(stored: Stored, network: Network, port: Port, inside: str) -> str:
     """Return why an internal address has no route to the external network; "" if it does."""
-    leading = {
-        each.id
-        for each in stored.routers.values()
-        if each.gateway is not None and each.gateway.network == network.id
-    }
+    topology = Topology(stored.routers, stored.interfaces, stored.peerings)
+    routers = (
+        each for each in stored.routers.values() if each.gateway and each.gateway.network == network.id
+    )
     interfaces = (
-        each for each in stored.interfaces if each.network == port.network and each.router in leading
+        each for by in routers for each in topology.served_by(by.id) if each.network == port.network
     )
     if any(span(each.prefix).covers(span(inside)) for each in interfaces):
         return ""
@@ -268,11 +302,6 @@ def _by_gateway_host(
             f"host {here!r} gets no BFD answer from any gateway host of router {router.name!r} ({called})"
         )
         return "", "", "", f"{reason}: are their switches running, and does the underlay reach them?"
-    if not any(
-        span(each.prefix).covers(span(source)) for each in stored.interfaces if each.router == router.id
-    ):
-        reason = f"the gateway hosts of router {router.name!r} translate only its own subnets"
-        return living, "", "", f"{reason}, and {source} is in none"
     address = same_family((each.address for each in gateway.addresses), source)
     if address is None:
         return living, "", "", f"router {router.name!r} has no external address of that IP version"
@@ -291,10 +320,10 @@ def _uncertainty(stored: Stored, gateway: RouterGateway, router: Router, sender:
 
 
 def _no_route_back(source: str, router: Router, external: Network) -> str:
-    before, after = f"unset-gateway {router.name}", f"set-gateway {router.name} {external.name} --v6 nat66"
+    command = f"plait router set-gateway {router.name} {external.name} --v6 nat66"
     return (
         f"{source} is a unique local address, so answers come back only if network {external.name!r} has a "
-        f"route to it: 'plait router {before}' and 'plait router {after}' have it translated"
+        f"route to it: '{command}' has it translated"
     )
 
 

@@ -353,11 +353,12 @@ class _FromOutside(Tracing):
         if here is not None and entering.address in here.addresses:  # The switch never sees it.
             self._verdict.is_delivered = not entering.reason
             return entering.reason
-        asking = packets.request(MAC_OUTSIDE, self._gateway or entering.client, entering.address)
-        question = question_text(entering.address)
+        asked = entering.next_hop or entering.address
+        asking = packets.request(MAC_OUTSIDE, self._gateway or entering.client, asked)
+        question = question_text(asked)
         mac = answered_mac(self._send_in(host, segment, question, asking))
         if mac is None:
-            return entering.reason or f"no host answers for {entering.address}: {self._loss()}"
+            return entering.reason or f"no host answers for {asked}: {self._loss()}"
         if self._probe.kind is ProbeKind.ARP:
             self._verdict.is_delivered = True
             return ""

@@ -82,7 +82,9 @@ class WhyVerdict(msgspec.Struct):
         found = [each.condition for each in (leaving, entering, *answering) if each is not None]
         if leaving is not None and entering is not None:
             if leaving.router and _stays_in_switch(leaving, entering):
-                return ()
+                # Only a sender's own host takes answers to its IPv6 address back in.
+                is_local = ":" in leaving.source and self.source and self.source.host == leaving.host
+                return (leaving.condition,) if leaving.condition and not is_local else ()
             if leaving.network != entering.network and entering.on_link is None:
                 found.append(
                     f"routers outside join the networks {leaving.network!r} and {entering.network!r}"
@@ -337,7 +339,11 @@ async def _entering_again(records: QuestionRecords, answer: WhyVerdict) -> WhyVe
 
 def _stays_in_switch(leaving: Leaving, entering: Entering) -> bool:
     """Whether a connection comes in where it would leave, so that it never reaches the uplink."""
-    return (leaving.host, leaving.network) == (entering.host, entering.network)
+    host = entering.host
+    if entering.next_hop and leaving.next_hop != entering.next_hop:
+        # It is not sent to the router. An endpoint's own host takes only IPv6 for it.
+        host = entering.port.host or "" if entering.port is not None and ":" in entering.address else ""
+    return (leaving.host, leaving.network) == (host, entering.network)
 
 
 def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:

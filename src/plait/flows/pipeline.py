@@ -170,6 +170,9 @@ CONFINED_PRIORITY: Final = 61000
 COUNTED_PRIORITY: Final = 1
 """The priority of flows that drop what a miss would drop, and count it by port."""
 
+SPOOFED_PRIORITY: Final = 149
+"""In ENTER: the priority of flows that drop packets from outside whose source is behind their router."""
+
 WITHHELD_PRIORITY: Final = 127
 """In RESOLVE: the priority of flows that drop requests for an address which another machine may have."""
 
@@ -402,7 +405,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.OUTSIDE,
         "where to on the external network? Back in, if the address is here",
-        f"reg0 metadata {_ADDRESSES} {_IP_FIELDS}",
+        f"reg0 reg9 metadata {_ADDRESSES} {_IP_FIELDS}",
         (Table.UPLINK, Table.ENTER),
         "drop: the external network has no route to the destination",
     ),
@@ -410,7 +413,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.UPLINK,
         "out of the host's uplink, to the MAC of the next hop",
         f"reg0 reg2 reg10 reg12 reg13 reg14 reg15 {_IP_FIELDS}",
-        (),
+        (Table.ENTER,),
         "the agent resolves the next hop",
     ),
     _declare(
@@ -440,10 +443,10 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(
         Table.ENTER_SLOT,
-        "to which backend of a published service? To the one in the connection's slot",
-        f"ct_mark reg10 reg11 ip_frag {_IP_FIELDS}",
+        "to which backend of a published service, or to which next hop? To the one in the connection's slot",
+        f"ct_mark reg0 reg9 reg10 reg11 eth_dst ip_frag {_ADDRESSES} {_IP_FIELDS}",
         (
-            *(Table.LEAVE, Table.ENTER_OTHER_SLOT),
+            *(Table.LEAVE, Table.ENTER_OTHER_SLOT, Table.NEIGHBOUR),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
         ),
         "drop: the service has no backend",

@@ -9,6 +9,7 @@ from plait.flows.pipeline import (
     FIRST,
     GUARD_PRIORITY,
     REFUSALS,
+    SPOOFED_PRIORITY,
     WITHHELD_PRIORITY,
     Table,
     table_name,
@@ -95,6 +96,8 @@ def of_drop(table: int, flow: Flow | None) -> str:
         return REFUSALS[table][decode_match(flow.match)[STEP.field]]
     if table == Table.RESOLVE and flow.priority == WITHHELD_PRIORITY:
         return _WITHHELD
+    if table == Table.ENTER and flow.priority == SPOOFED_PRIORITY:
+        return "it comes from outside, and its source address is behind the router"
     if asks_for_own_address(flow):
         return _OWN_ADDRESS
     if table == Table.ENCAPSULATE and TUNNEL_PORT.field in decode_match(flow.match):

@@ -33,6 +33,7 @@ UPLINK_MTU_BYTES = 1500
 FIRST_SHARED_PORT, LAST_SHARED_PORT = 32768, 60999
 """The source ports of a host's external address that SNAT uses (Linux's ephemeral port range)."""
 LAST_PORT = 65535
+UNIQUE_LOCAL = "fc00::/7"
 
 
 def snat_ports(published: Collection[int]) -> tuple[int, int]:
@@ -81,8 +82,9 @@ class RouterGateway(msgspec.Struct, frozen=True, gc=False):
     IPv4 packets of endpoints without a floating IP get SNAT. If `hosts` is empty, they leave with the address
     of the endpoint's host. Otherwise they leave through the first live host of `hosts`, with the router's own
     `addresses` and `mac`. The same applies to IPv6 with NAT66. `snat` False: only endpoints with a floating
-    IP have IPv4 egress. `v6_local` replaces `v6` for unique local addresses, which the outside has no route
-    to; None: they leave like other addresses.
+    IP have IPv4 egress, unless `routes_v4`. `v6_local` replaces `v6` for unique local addresses, which the
+    outside has no route to; None: they leave like other addresses. Gateway hosts route in what the outside
+    sends to `mac` for untranslated addresses.
     """
 
     network: str
@@ -96,6 +98,24 @@ class RouterGateway(msgspec.Struct, frozen=True, gc=False):
     def v6_way(self, source: str) -> V6Egress:
         """Return the egress mode of an IPv6 address or prefix, which is in canonical form."""
         return self.v6_local if self.v6_local is not None and is_unique_local(source) else self.v6
+
+    @property
+    def routes_v4(self) -> bool:
+        """Whether gateway hosts route IPv4 unchanged. Those that exist for NAT66 do not."""
+        return bool(self.hosts) and not self.snat and self.v6 is V6Egress.ROUTED
+
+    def is_routed(self, source: str) -> bool:
+        """Whether an inside address or prefix, in canonical form, passes untranslated in both directions."""
+        return self.v6_way(source) is V6Egress.ROUTED if ":" in source else self.routes_v4
+
+    def routes_version(self, version: int) -> bool:
+        """Whether any address of an IP version is routed."""
+        return V6Egress.ROUTED in (self.v6, self.v6_local) if version == 6 else self.routes_v4
+
+    def address(self, version: int) -> str | None:
+        """Return the router's own external address of an IP version."""
+        own = (each.address for each in self.addresses)
+        return next((each for each in own if (":" in each) == (version == 6)), None)
 
 
 def is_unique_local(source: str) -> bool:

@@ -19,6 +19,8 @@ MAX_NEXT_HOPS = 16
 
 ROUTES_MULTICAST = "routes multicast"
 """The ability of an agent to obey `Router.multicast`."""
+ROUTES_V4 = "routes IPv4 without SNAT"
+"""The ability of an agent to obey `RouterGateway.routes_v4`."""
 
 
 class StaticRoute(msgspec.Struct, frozen=True, gc=False):
@@ -82,6 +84,11 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
         if len(set(destinations)) != len(destinations):
             double = next(each for each in destinations if destinations.count(each) > 1)
             raise Invalid(f"router {self.name} has two routes for {double}: give one route all next hops")
+
+    @property
+    def needs_schema(self) -> int:
+        """An older agent would drop IPv4 that it has to route, and still count as a live gateway host."""
+        return 5 if self.gateway is not None and self.gateway.routes_v4 else 1
 
     @property
     def speaks_bgp(self) -> bool:

@@ -7,6 +7,7 @@
 
 Rule 1: two routers are joined when each requests it; each then reaches the other's subnets, and no further.
 Rule 2: a static route through another router covers the parts of its prefix that the other has routes for.
+The rest leaves by the other's gateway, if it has one.
 Rule 3: longest prefix first; of equal prefixes own subnets, then static routes, then those of joined routers.
 """
 
@@ -28,10 +29,14 @@ class Hop(msgspec.Struct, frozen=True, gc=False):
 
 
 class Route(msgspec.Struct, frozen=True, gc=False):
-    """A route of a router: packets for `prefix` go to one of `hops` (several: ECMP; none: nowhere)."""
+    """A route of a router: packets for `prefix` go to one of `hops` (several: ECMP).
+
+    Without hops they leave by the gateway of the other router `out_by`, or go nowhere.
+    """
 
     prefix: str
     hops: tuple[Hop, ...]
+    out_by: str | None = None
 
     @property
     def bits(self) -> int:
@@ -102,6 +107,7 @@ class Topology:
             if (peer, router) in requests:
                 self._peers.setdefault(router, []).append(peer)
         self._routes: dict[str, tuple[Route, ...]] = {}
+        self._served: dict[str, tuple[RouterInterface, ...]] = {}
         self._joined = self._join()
         self._alike: dict[frozenset[str], list[str]] = {}
         for network in sorted(self._joined):
@@ -155,6 +161,34 @@ class Topology:
             for hop in route.hops:
                 interfaces[hop.interface.id] = hop.interface
         return tuple(interfaces[id] for id in sorted(interfaces))
+
+    def served_by(self, router: str) -> tuple[RouterInterface, ...]:
+        """Return the interfaces whose subnets use the router's gateway.
+
+        These are its own, and those of other routers with a route out by it, if it has a route back.
+        """
+        if router not in self._served:
+            known = self.routers.get(router)
+            reached = () if known is None or known.gateway is None else self.answers_for(router)
+            self._served[router] = tuple(
+                each for each in reached if each.router == router or router in self._out_by(each)
+            )
+        return self._served[router]
+
+    def routed_out(self, network: str) -> tuple[tuple[RouterInterface, str], ...]:
+        """Return each interface on a network that another router's gateway serves, with that router."""
+        return tuple(
+            (each, other)
+            for each in self.interfaces_on(network)
+            for other in sorted(self._out_by(each))
+            if each in self.served_by(other)
+        )
+
+    def _out_by(self, interface: RouterInterface) -> set[str]:
+        routes = self.routes(interface.router)
+        return {
+            each.out_by for each in routes if each.out_by and span(each.prefix).version == interface.version
+        }
 
     def networks(self) -> frozenset[str]:
         """Return every network that a router is on."""
@@ -272,13 +306,14 @@ class Topology:
             yield Route(static.destination, ())
             return
         wanted = span(static.destination)
-        rest, covering = Route(static.destination, ()), -1
+        has_gateway = other in self.routers and self.routers[other].gateway is not None
+        rest, covering = Route(static.destination, (), other if has_gateway else None), -1
         for route in self._resolve(other, path, within, loops).values():
             theirs = span(route.prefix)
             if wanted.covers(theirs):
                 yield route
             elif theirs.covers(wanted) and theirs.bits > covering:
-                rest, covering = Route(static.destination, route.hops), theirs.bits
+                rest, covering = Route(static.destination, route.hops, route.out_by), theirs.bits
         yield rest
 
     def _join(self) -> dict[str, frozenset[str]]:

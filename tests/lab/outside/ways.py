@@ -23,11 +23,11 @@ POOL_V6 = ("2001:db8:ffff::20", "2001:db8:ffff::99")
 _numbers = count(1)
 
 
-def external(lab: Lab) -> Network:
+def external(lab: Lab, name: str = "") -> Network:
     """The external network that the gateway of the lab is on."""
 
     async def make(intent: Intent) -> Network:
-        made = await intent.networks.create(f"internet-{next(_numbers)}", physical=PHYSICAL)
+        made = await intent.networks.create(name or f"internet-{next(_numbers)}", physical=PHYSICAL)
         await intent.subnets.create(made.id, SUBNET_V4, pool=POOL_V4)
         await intent.subnets.create(made.id, SUBNET_V6, pool=POOL_V6)
         return made

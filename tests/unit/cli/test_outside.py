@@ -171,7 +171,6 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
             "write it like 203.0.113.10-203.0.113.99",
         ),
         ("subnet create 10.9.0.0/24 --network web --pool 10.9.0.1-10.9.1.1", "lies outside 10.9.0.0/24"),
-        ("router set-gateway edge ext", "router 'edge' has a gateway already, to network 'ext'"),
         ("router set-gateway nope ext", "there is no router 'nope'"),
         (
             "network delete ext --force",

@@ -22,7 +22,6 @@ def report(plait, host: str, *, state: str = "ok", problem: str = "") -> None:
 
 
 def set_gateway(plait, *options: str) -> None:
-    plait.ok("router", "unset-gateway", "r")
     plait.ok("router", "set-gateway", "r", "wan", *options)
 
 
@@ -64,8 +63,24 @@ def test_routed_ipv6_depends_on_the_route_outside(world) -> None:
     router = world.ok("router", "show", "r", "-o", "json").json["gateway"]["addresses"][1]
     for asked in (("a", CLIENT6), ("--from-outside", CLIENT6, port_of(world, "b").ips[1])):
         (condition,) = may_pass(world, *asked)[0]["conditions"]
-        assert "have fd00::/64 as an on-link route" in condition
-        assert f"route to {router} of router 'r' are dropped" in condition
+        assert condition == f"the routers of network 'wan' route fd00::/64 to {router} of router 'r'"
+        assert world("trace", *asked).code == 0
+    set_gateway(world, "--v6", "routed")
+    assert "have fd00::/64 as an on-link route" in may_pass(world, "a", CLIENT6)[0]["conditions"][0]
+
+
+def test_ipv4_without_snat_is_routed_by_the_gateway_host(world) -> None:
+    set_gateway(world, "--via-host", "h1", "--no-snat")
+    router = world.ok("router", "show", "r", "-o", "json").json["gateway"]["addresses"][0]
+    for asked in (("b", CLIENT), ("--from-outside", CLIENT, port_of(world, "b").ips[0])):
+        (condition,) = may_pass(world, *asked)[0]["conditions"]
+        assert condition == f"the routers of network 'wan' route 10.0.0.0/24 to {router} of router 'r'"
+        assert "h1" in world.ok("trace", *asked).out
+    passes(world, "--from-outside", CLIENT, router)
+    member, server = (port_of(world, each).ips[0] for each in "ad")
+    for client, reason in ((CLIENT, "group 'servers' denies"), (member, f"source {member} is inside")):
+        assert reason in fails(world, "--from-outside", client, server, "--port", "22")[0]["reason"]
+        assert world("trace", "--from-outside", client, server, "--tcp", "22").code == 4
 
 
 def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None:
@@ -94,24 +109,51 @@ def test_a_name_of_another_host_fails_when_the_container_asks_another_server(wor
     passes(world, "b", port_of(world, "c").ips[0])
 
 
-def test_a_router_behind_a_router_is_told_to_get_its_own_gateway(world) -> None:
+def put_behind(plait, *, has_route_back: bool) -> None:
+    """Put the network other behind a second router, which meets r in the network data."""
+    plait("router", "create", "inner")
+    plait("router", "interface", "add", "inner", "other4")
+    plait("router", "interface", "add", "inner", "data4", "--address", "10.0.1.99")
+    plait("router", "route", "add", "inner", "0.0.0.0/0", "--next-hop", "10.0.1.1")
+    if has_route_back:
+        plait("router", "route", "add", "r", "10.0.2.0/24", "--next-hop", "10.0.1.99")
+
+
+@pytest.mark.parametrize("options", [(), ("--via-host", "h2"), ("--via-host", "h2", "--no-snat")])
+def test_a_router_behind_a_router_uses_its_gateway_when_that_has_a_route_back(world, options) -> None:
+    set_gateway(world, *options)
+    put_behind(world, has_route_back=False)
+    assert "router 'r' has no route back to 10.0.2.2" in fails(world, "o", CLIENT)[0]["reason"]
+    assert world("trace", "o", CLIENT).code == 4
+    put_behind(world, has_route_back=True)
+    for command in ("why", "trace"):
+        world.ok(command, "o", CLIENT)
+        assert (world(command, "--from-outside", CLIENT, "10.0.2.2").code == 0) == ("--no-snat" in options)
+
+
+def test_a_router_uses_the_gateway_of_a_peer_that_its_route_names(world) -> None:
     world.ok("router", "create", "inner")
     world.ok("router", "interface", "add", "inner", "other4")
     world.ok("router", "peer", "add", "inner", "r")
     world.ok("router", "peer", "add", "r", "inner")
+    fails(world, "o", CLIENT)
     world.ok("router", "route", "add", "inner", "0.0.0.0/0", "--via", "r")
-    assert "router 'r' uses its gateway only for its own subnets" in fails(world, "o", CLIENT)[0]["reason"]
+    passes(world, "o", CLIENT)
+    world.ok("trace", "o", CLIENT)
 
 
-def test_a_forwarded_source_leaves_by_its_host_but_not_by_gateway_hosts(world) -> None:
-    world.ok("port", "set", "b", "--address-pair", "10.244.1.0/24")
+def test_a_forwarded_source_leaves_by_gateway_hosts_when_it_has_a_route(world) -> None:
+    world.ok("port", "set", "b", "--address-pair", "10.244.0.0/16")
     world.ok("router", "route", "add", "r", "10.244.1.0/24", "--next-hop", port_of(world, "b").ips[0])
     say_up(world, "b")
     for target in ("c", CLIENT):
         passes(world, "b", target, "--from-address", "10.244.1.5")
     set_gateway(world, "--via-host", "h1")
-    answer, _ = fails(world, "b", CLIENT, "--from-address", "10.244.1.5")
-    assert "translate only its own subnets" in answer["reason"]
+    passes(world, "b", CLIENT, "--from-address", "10.244.1.5")
+    answer, _ = fails(world, "b", CLIENT, "--from-address", "10.244.2.5")
+    assert "has no route back to 10.244.2.5" in answer["reason"]
+    set_gateway(world, "--via-host", "h1", "--no-snat")
+    assert "route 10.244.1.0/24 of router 'r'" in may_pass(world, "--from-outside", CLIENT, "10.244.1.5")[1]
 
 
 def test_a_route_by_a_machine_outside_wins_over_a_shorter_one_inside(world) -> None:

@@ -5,6 +5,7 @@ import random
 import pytest
 from tests.support.tiers import sized
 
+from .test_why_and_packets import put_behind
 from .test_why_services_and_outside import CLIENT, CLIENT6, by_address, id_of, say, world
 
 __all__ = ["world"]
@@ -25,6 +26,9 @@ OUTSIDE = [
     (CLIENT, "203.0.113.101", "8443"),
     (CLIENT, "203.0.113.102", "8443"),
     (CLIENT, "203.0.113.200", "80"),
+    (CLIENT, "10.0.0.3", "80"),
+    (CLIENT, "10.0.1.3", "80"),
+    (CLIENT, "10.0.2.2", "80"),
     (CLIENT6, "fd00::3", "80"),
     (CLIENT6, "fd00:0:0:1::3", "80"),
 ]
@@ -59,6 +63,11 @@ def change(plait, rng: random.Random) -> str:
             plait("router", "unset-gateway", "r"),
             plait("router", "set-gateway", "r", "wan", *rng.choice(((), ("--no-snat",), ("--v6", "nat66")))),
         ),
+        "gateway hosts": lambda: plait(
+            "router", "set-gateway", "r", "wan", "--via-host", rng.choice(("h1", "h2")),
+            *rng.choice(((), ("--no-snat",), ("--no-snat", "--v6", "routed"))),
+        ),
+        "second router": lambda: put_behind(plait, has_route_back=rng.random() < 0.7),
         "no gateway": lambda: plait("router", "unset-gateway", "r"),
         "floating": lambda: plait("floating", "assign", "f", rng.choice("abd")),
         "release": lambda: plait("floating", "release", "f"),

@@ -11,6 +11,7 @@ from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import HostSnatAddresses
 from plait.model.policy import Protocol
+from plait.model.routers import ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS, BackendHealth
 from plait.model.view.records import PeerStates
 from plait.store import keys
@@ -36,7 +37,12 @@ def world(plait):
     alone. Service shop in web leads port 80 to 8080 of b, c and d; d lets nobody in but group clients (a)."""
     for host, vtep in VTEPS.items():
         plait.ok("host", "create", host)
-        plait.put(Put(keys.host(host), encode(LiveHost(name=host, vtep=vtep, abilities=(CHOOSES_BACKENDS,)))))
+        plait.put(
+            Put(
+                keys.host(host),
+                encode(LiveHost(name=host, vtep=vtep, abilities=(CHOOSES_BACKENDS, ROUTES_V4))),
+            )
+        )
     for number, network in enumerate(("web", "data", "other")):
         plait.ok("network", "create", network)
         for name, prefix in (

@@ -1,6 +1,7 @@
 """The objects and fields that stay, the changes that need more than one intent, and other writers."""
 
 import pytest
+from msgspec.structs import replace
 from tests.unit.manifest.stores import apply, export, project, revision
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import Document
@@ -54,6 +55,16 @@ async def test_objects_and_fields_that_a_file_leaves_out_stay_until_it_prunes() 
     pruned = await intent.ports.get("b")
     assert (pruned.title, pruned.host, pruned.mac, pruned.ips) == ("", "h1", port.mac, port.ips)
     assert list((await export(Intent(intent.store, project="blue")))["networks"]) == ["web"]
+
+
+async def test_a_gateway_changes_in_place_when_its_hosts_change() -> None:
+    intent = await project(SHOP)
+    file = "routers: {edge: {gateway: {network: out, via-hosts: [%s]}}}"
+    await apply(intent, file % "h1, h2")
+    before = (await intent.routers.get("edge")).gateway
+    (change,) = (await apply(intent, file % "h1"))["changes"]
+    assert not change.get("is_replaced")
+    assert (await intent.routers.get("edge")).gateway == replace(before, hosts=("h1",))
 
 
 async def test_items_that_a_list_lacks_stay_and_are_reported() -> None:

@@ -1,4 +1,4 @@
-"""The gateway hosts of a router, which do its SNAT. Each has an uplink to the router's external network."""
+"""The gateway hosts of a router, which have its address. Each has an uplink to its external network."""
 
 import asyncio
 from collections.abc import Collection, Iterable

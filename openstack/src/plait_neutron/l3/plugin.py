@@ -1,7 +1,7 @@
 """The service plugin of routers, loaded as `plait-router` in `service_plugins`."""
 
 from collections.abc import Collection, Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 from neutron.api.rpc.agentnotifiers.utils import RPCNotifierHandler
 from neutron.db import (
@@ -117,6 +117,12 @@ class PlaitRouterPlugin(
         sync.refuse_impossible(_refuse_less, router["router"])
         updated: dict[str, Any] = super().update_router(context, id, router)
         return updated
+
+    def add_external_gateways(self, context: Context, router_id: str, body: Row | None = None) -> NoReturn:
+        """Refuse. Neutron offers these three actions even if no plugin has their extension."""
+        raise sync.Impossible(reason="a router has one external gateway: set its 'external_gateway_info'")
+
+    update_external_gateways = remove_external_gateways = add_external_gateways
 
     def _update_extra_routes(self, context: Context, router: models.Router, wanted: list[Row]) -> Any:
         """Refuse a new route that Plait can't follow. Removing routes is always possible."""

@@ -99,8 +99,8 @@ class PortForwardingKind(LeadsIn[PortForwardingSpec]):
     def left_out(self, row: Row) -> Iterable[str]:
         if not row["has_gateway_hosts"]:
             yield (
-                f"it is left out, because no host does SNAT for router {row['router']}: enable the router's "
-                "SNAT, and the agent of a host with an uplink"
+                f"it is left out, because router {row['router']} has no gateway host: enable the agent of a "
+                "host with an uplink"
             )
 
     def needs(self, row: Row) -> Iterable[Ref]:

@@ -16,6 +16,7 @@ from plait.intent import Intent
 from plait.intent.routing.router_checks import RouterState, read_router
 from plait.model import checks
 from plait.model.entities import Network, Subnet
+from plait.model.external import V6Egress
 from plait.model.routers import Router, StaticRoute
 from plait.model.topology import span
 from plait_neutron.kinds.claims import OF_ROUTERS
@@ -39,14 +40,22 @@ class Interface(NamedTuple):
 class Gateway(NamedTuple):
     """A router's external gateway.
 
-    `hosts` do SNAT to `addresses` for instances without a floating IP, and use `mac` on the external network.
-    Without such hosts, only instances with a floating IP reach that network.
+    `hosts` answer for `addresses` with `mac`. They do SNAT for instances without a floating IP, or without
+    `snat` route both IP versions unchanged. Without such hosts, only instances with a floating IP reach that
+    network.
     """
 
     network: str
     hosts: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     mac: str | None = None
+    snat: bool = False
+
+    def can_become(self, other: "Gateway | None") -> bool:
+        """Whether it can change in place. An old address goes first, because another router may need it."""
+        if other is None or other.network != self.network:
+            return False
+        return not self.hosts or not other.hosts or (self.addresses, self.mac) == (other.addresses, other.mac)
 
 
 class RouterSpec(NamedTuple):
@@ -90,7 +99,7 @@ class RouterKind(Kind[RouterSpec]):
         rows = []
         for router in routers:
             out = router["external_gateway_info"]
-            there = physical.get(out["network_id"], ()) if out and out["enable_snat"] else ()
+            there = physical.get(out["network_id"], ()) if out else ()
             zones = router.get("availability_zone_hints") or ()
             hosts = gateway_hosts(router["id"], there, zones=zones, among=uplinks)
             own = ports[router["id"]]
@@ -145,7 +154,7 @@ class RouterKind(Kind[RouterSpec]):
         if (before.title, before.enabled) != (after.title, after.enabled):
             with parts.one():
                 await plait.routers.set(id, **changes(before, after, ("title", "enabled")))
-        if before.gateway not in (None, after.gateway):
+        if before.gateway is not None and not before.gateway.can_become(after.gateway):
             with parts.one():
                 await plait.gateways.unset(id)
         left = before.interfaces - after.interfaces
@@ -165,10 +174,12 @@ class RouterKind(Kind[RouterSpec]):
                 await plait.gateways.set(
                     id,
                     out.network,
-                    snat=bool(out.hosts),
+                    snat=out.snat,
+                    v6=V6Egress.ROUTED if out.hosts and not out.snat else None,
                     hosts=out.hosts,
                     addresses=out.addresses,
                     mac=out.mac,
+                    may_change=True,
                 )
         for route in after.routes - kept:
             with parts.one():
@@ -189,7 +200,7 @@ class RouterKind(Kind[RouterSpec]):
 
 
 def _gateway(row: Row) -> Gateway | None:
-    """Return a router's external gateway. Its address is in use only if gateway hosts do SNAT to it."""
+    """Return a router's external gateway. Its address is in use only if it has gateway hosts."""
     if (out := row["external_gateway_info"]) is None:
         return None
     if not row["gateway_hosts"]:
@@ -200,7 +211,9 @@ def _gateway(row: Row) -> Gateway | None:
     # Plait uses one of each IP version.
     of_versions = {":" in each["ip_address"]: each["ip_address"] for each in reversed(port["fixed_ips"])}
     addresses = tuple(sorted(of_versions.values()))
-    return Gateway(out["network_id"], row["gateway_hosts"], addresses, port["mac_address"])
+    return Gateway(
+        out["network_id"], row["gateway_hosts"], addresses, port["mac_address"], out["enable_snat"]
+    )
 
 
 def _ports(context: Context, routers: Collection[str]) -> dict[str, list[Row]]:
@@ -278,7 +291,7 @@ def _spec(
     gateway = None
     if out is not None:
         addresses = tuple(sorted(each.address for each in out.addresses))
-        gateway = Gateway(networks.get(out.network, out.network), out.hosts, addresses, out.mac)
+        gateway = Gateway(networks.get(out.network, out.network), out.hosts, addresses, out.mac, out.snat)
     return RouterSpec(router.title, frozenset(interfaces), frozenset(static), gateway, router.enabled)
 
 

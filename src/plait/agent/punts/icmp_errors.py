@@ -95,16 +95,20 @@ def _from_service(punted: Punted) -> bytes | None:
 def _gateway(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:
     """The router's interface on the port's network, of several the one on the sender's subnet.
 
+    The router may be a later one, whose gateway a route of that interface's router leads to.
     Without a port, because the packet came from a router elsewhere: the one on the receiver's subnet.
     """
     version = 4 if len(about.source) == 4 else 6
+    there = view.all(RouterInterface) if port is None else view.topology.interfaces_on(port.network)
+    routers = [(each, each.router) for each in there]
+    if port is not None:
+        routes = ((own, route) for own, id in routers for route in view.topology.routes(id))
+        routers += [(own, route.out_by) for own, route in routes if route.out_by is not None]
     interfaces = [
         interface
-        for interface in (
-            view.all(RouterInterface) if port is None else view.topology.interfaces_on(port.network)
-        )
+        for interface, id in routers
         if interface.version == version
-        and (owner := view.get(Router, interface.router)) is not None
+        and (owner := view.get(Router, id)) is not None
         and owner.vni == router
     ]
     near = span(str(ip_address(about.destination if port is None else about.source)))
@@ -152,6 +156,8 @@ def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | On
     error goes to the sender's external address, like an answer, where the translation restores the packet
     that the sender sent.
     """
+    if punted.table == Table.NEIGHBOUR:
+        return None  # A gateway host has routed it in, and has replaced the sender's MAC.
     about = offender(punted.frame)
     external = None if about is None else _external(view, punted, about)
     if about is None or external is None:

@@ -22,9 +22,9 @@ from plait.agent.punts.router_advertisements import Send
 from plait.apps.egress import outside
 from plait.apps.floating_ips import floating_here, has_it
 from plait.apps.gateway_hosts import answers
-from plait.apps.ingress import inside
+from plait.apps.ingress import gateways_on, inside
 from plait.model.entities import Network
-from plait.model.external import FloatingAddress, HostSnatAddresses, V6Egress
+from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.indexes import Readers
@@ -173,13 +173,9 @@ def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
     network = lens.network(endpoint.network)
     if network is not None and lens.uplink(network) is not None:
         yield from (AddressBinding(network.id, each, endpoint.mac_of(each)) for each in endpoint.ips)
-    for interface in lens.interfaces_on(endpoint.network):
-        router = lens.router(interface.router) if interface.version == 6 else None
-        if router is None or router.gateway is None:
-            continue
-        if router.gateway.v6_way(interface.prefix) is not V6Egress.ROUTED:
-            continue
-        here = outside(lens, router.gateway.network)
+    for interface, _, gateway in gateways_on(lens, endpoint.network):
+        is_routed = interface.version == 6 and gateway.is_routed(interface.prefix)
+        here = outside(lens, gateway.network) if is_routed else None
         if here is None:
             continue
         for address in endpoint.ips:

@@ -33,6 +33,7 @@ from plait.flows.registers import NETWORK
 from plait.model.addresses import mac_of
 from plait.model.entities import Network, Subnet
 from plait.model.external import HostSnatAddresses
+from plait.model.routers import Router
 from plait.model.view.records import Change, Key, Neighbour, WithheldAddress
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.neighbours import Forgotten, Learned, Neighbours, Pass, SendQuery, Unreachable, Where
@@ -79,7 +80,8 @@ class UplinkNeighbours(Part):
             raise MalformedMessage("next hop", 0, f"{next_hop} is not on network {network.id}")
         sender = Sender(mac, str(source))
         if not self._is_on_link(network.id, source):
-            sender = self._own(network.id, next_hop.version) or sender
+            version = next_hop.version
+            sender = self._own(network.id, version) or self._router(network.id, mac, version) or sender
         self._neighbours.missing(where, sender, punted.frame, monotonic())
         self._wake.set()
 
@@ -201,6 +203,13 @@ class UplinkNeighbours(Part):
         exit = self._engine.view.get(HostSnatAddresses, f"{network}/{self._engine.view.host}")
         address = exit.address(version) if exit is not None else None
         return None if exit is None or address is None else Sender(exit.mac, address)
+
+    def _router(self, network: str, mac: str, version: int) -> Sender | None:
+        """The address of the router that has a MAC on an external network."""
+        routers = self._engine.view.members("gateways to", network).values()
+        gateways = (each.gateway for each in routers if isinstance(each, Router) and each.gateway)
+        address = next((each.address(version) for each in gateways if each.mac == mac), None)
+        return None if address is None else Sender(mac, address)
 
     def _is_on_link(self, network: str, address: IPv4Address | IPv6Address) -> bool:
         """Whether an address is in a subnet there, or the gateway of one, which may lie outside."""

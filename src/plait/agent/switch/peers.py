@@ -31,7 +31,7 @@ class Peers(Part):
         self._engine = engine
         self._interval_ms = interval_ms
         self._states = PeerStates()
-        self._wake = engine.wakes_on("router", "interface", "host", "endpoints", "ports of network")
+        self._wake = engine.wakes_on("router", "served", "host", "endpoints", "ports of network")
 
     def update(
         self, ofports: Mapping[str, tuple[int, int]], up: Collection[str], leads_out: bool

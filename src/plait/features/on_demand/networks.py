@@ -124,7 +124,7 @@ def asked_networks(view: View) -> frozenset[str]:
     """
     marked = frozenset(view.members("reach", ReachMode.ASK))
     own = (router for router in view.all(Router) if marked and view.host in gateway_hosts(router))
-    return marked - {each.network for router in own for each in view.topology.interfaces(router.id)}
+    return marked - {each.network for router in own for each in view.topology.served_by(router.id)}
 
 
 def standing(view: View) -> PinnedLookups:

@@ -103,7 +103,7 @@ class Hosts:
                 router = min(item.value for item in gateway_of.items.values()).decode()
                 raise InUse(
                     f"host {name!r} is a gateway host of router {router!r}",
-                    f"give the router another gateway first ('plait router unset-gateway {router}')",
+                    f"name other hosts first ('plait router set-gateway {router} NETWORK --via-host HOST')",
                 )
             exits = await self.store.snapshot(keys.exit.prefix(name))
             part, part_unchanged = await read_object(self.store, MeshHost, keys.mesh_host(name))

@@ -4,7 +4,7 @@ The agents' loader (`store/view_loader.py`) decides which objects these are.
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored, host_needs
@@ -21,7 +21,7 @@ from plait.model.reachability import not_lost
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.announced import endpoint_of
-from plait.model.view.needs import Needs, routing_needs
+from plait.model.view.needs import Needs, routers_behind, routing_needs
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
 from plait.store import keys
@@ -114,6 +114,14 @@ class ViewReader:
         await self.surroundings(
             Port(id=each.id, name=each.id, network=each.network, mac=each.mac) for each in services
         )
+
+    async def behind(self, gateways: Collection[str]) -> None:
+        """Read the routers and networks that may use the gateways of these routers."""
+        loader = self._loader
+        while sources := loader.open(
+            loader.wanted(routers_behind(loader.view, loader.places, gateways), _ROUTING)
+        ):
+            await self._load(sources)
 
     async def _follow(self, kinds: Sequence[type[Source]]) -> Needs:
         """Read the needed sources of these kinds, until they name no more."""

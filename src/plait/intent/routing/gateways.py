@@ -5,10 +5,10 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
-from plait.intent.errors import IntentError, NotFound, Taken
+from plait.intent.errors import NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import known_hosts
+from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
 from plait.intent.lookup.physical_networks import load_external, refuse_host_uplink
 from plait.intent.objects import InProject
 from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
@@ -17,8 +17,8 @@ from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress
 from plait.model.external import RouterGateway, V6Egress
-from plait.model.host_uplink import is_host_uplink
-from plait.model.routers import Router
+from plait.model.host_uplink import is_host_uplink, version_of
+from plait.model.routers import ROUTES_V4, Router
 from plait.store import keys
 from plait.store.api import Store
 
@@ -39,16 +39,19 @@ class Gateways(InProject):
         hosts: Sequence[str] = (),
         addresses: Sequence[str] = (),
         mac: str | None = None,
+        may_change: bool = False,
     ) -> Router:
         """Give the router a default route to an external network (name, PROJECT/NAME or id).
 
         `v6`: how IPv6 leaves [as it is, but unique local addresses translated].
         Without `hosts` every host does the egress of its own endpoints. With them, the first living host
         does, and the router has its own external addresses (`addresses`, or one of each family) and MAC
-        (`mac`, or a free one). Raises NotFound (router, network, host), Taken (it has a gateway already),
-        Clash (the same addresses inside), Full (no address is left), IntentError (not external), Invalid.
+        (`mac`, or a free one). `may_change`: a gateway to the same network is changed in one commit, and
+        keeps the addresses and the MAC that are not given. Raises NotFound (router, network, host), Taken (it
+        has a gateway already), Clash (the same addresses inside), Full (no address is left), IntentError (not
+        external, or older agents), Invalid.
         """
-        _check_hosts(hosts, translates=snat or v6 is V6Egress.NAT66)
+        _check_hosts(hosts)
         if not hosts and (addresses or mac is not None):
             raise Invalid("only a router with gateway hosts has its own external address: name the hosts")
         given = None if mac is None else checks.mac(mac)
@@ -62,7 +65,9 @@ class Gateways(InProject):
             planned = PlannedRouters(self.store)
             state = await planned.router(of.id)
             view = await load_external(self.store, self.project, network)
-            await self._refuse_second(state)
+            before = state.router.gateway
+            if before is not None and not (may_change and before.network == view.network.id):
+                await self._refuse_second(state.router, before)
             if hosts or not snat or v6 is V6Egress.ROUTED:
                 way_out = "leave out --via-host, --no-snat and --v6 routed"
                 refuse_host_uplink(view.network, "a router or untranslated packets", way_out)
@@ -72,7 +77,9 @@ class Gateways(InProject):
                     raise Taken(f"MAC {given} is taken in network {view.network.name!r}", "choose another")
             own: list[FixedAddress] = []
             for version, choice in choices.items() if hosts else ():
-                if any(subnet.version == version for subnet in view.subnets):
+                if (kept := _kept(before, version, addresses)) is not None:
+                    own.append(kept)
+                elif any(subnet.version == version for subnet in view.subnets):
                     own.append(await choice.address(view, failed))
             if hosts and not own:
                 raise NotFound(
@@ -80,6 +87,7 @@ class Gateways(InProject):
                     "address of",
                     f"'plait subnet create PREFIX --network {view.network.name}' creates one",
                 )
+            own_mac = (before and before.mac) or mac_of(f"{of.id}/gateway", attempt)
             gateway = RouterGateway(
                 network=view.network.id,
                 snat=snat,
@@ -87,8 +95,10 @@ class Gateways(InProject):
                 v6_local=V6Egress.NAT66 if v6 is None else None,
                 hosts=tuple(hosts),
                 addresses=tuple(own),
-                mac=given or (mac_of(f"{of.id}/gateway", attempt) if hosts else None),
+                mac=(given or own_mac) if hosts else None,
             )
+            if gateway.routes_v4:
+                await refuse_older_agents(self.store, ROUTES_V4, "route IPv4 without SNAT")
             known = await known_hosts(self.store, hosts)
             plan = await self._plan(planned, state, gateway)
             last = plan.result
@@ -122,11 +132,8 @@ class Gateways(InProject):
         checked = await planned.check([after.id], leading=[], project=self.project)
         return plan_change(state.router, after, state.revision, *checked)
 
-    async def _refuse_second(self, state: RouterState) -> None:
-        router = state.router
-        if router.gateway is None:
-            return
-        called = (await self.networks([router]))[router.gateway.network]
+    async def _refuse_second(self, router: Router, gateway: RouterGateway) -> None:
+        called = (await self.networks([router]))[gateway.network]
         raise Taken(
             f"router {router.name!r} has a gateway already, to network {called!r}",
             f"run 'plait router unset-gateway {router.name}' first",
@@ -143,15 +150,17 @@ def _choices(store: Store, addresses: Sequence[str]) -> dict[int, AddressChoice]
     return {each.version: AddressChoice(store, each.version, str(each)) for each in asked}
 
 
-def _check_hosts(hosts: Sequence[str], *, translates: bool) -> None:
-    """Raises Invalid, IntentError for gateway hosts that can't be."""
+def _kept(before: RouterGateway | None, version: int, asked: Sequence[str]) -> FixedAddress | None:
+    """Return the address of an IP version that a gateway keeps: it is asked for again, or none is."""
+    wanted = {str(spelling.address(each)) for each in asked}
+    own = (each for each in (before.addresses if before else ()) if version_of(each.address) == version)
+    return next((each for each in own if not wanted or each.address in wanted), None)
+
+
+def _check_hosts(hosts: Sequence[str]) -> None:
+    """Raises Invalid for gateway hosts that can't be."""
     if len(hosts) > MAX_HOSTS:
         raise Invalid(f"{len(hosts)} gateway hosts are too many: {MAX_HOSTS} is the most")
     twice = next((host for host in hosts if hosts.count(host) > 1), None)
     if twice is not None:
         raise Invalid(f"gateway host {twice!r} is named twice: name each once, the first that lives is used")
-    if hosts and not translates:
-        raise IntentError(
-            "gateway hosts do SNAT, and this gateway would translate nothing",
-            "leave out the hosts, or let it translate IPv4 (no --no-snat) or IPv6 (--v6 nat66)",
-        )

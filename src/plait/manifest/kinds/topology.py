@@ -277,7 +277,7 @@ class GatewayObject(ManifestObject):
     is_single = True
 
     network: str = option(REQUIRED, table.EXTERNAL, refers_to="network")
-    snat: bool = option(True, "Whether IPv4 egress without a floating IP uses SNAT.")
+    snat: bool = option(True, "Whether IPv4 without a floating IP uses SNAT; if not, gateway hosts route it.")
     v6: V6Egress | None = option(None, "IPv6 egress [routed, but NAT66 for unique local addresses].")
     via_hosts: tuple[str, ...] = option(
         (), "Gateway hosts, best first [each host does its own SNAT].", table.name, stored="hosts"
@@ -323,7 +323,14 @@ class GatewayObject(ManifestObject):
             hosts=self.via_hosts,
             addresses=self.addresses,
             mac=self.mac,
+            may_change=True,
         )
+
+    def can_update(self, before: Self) -> bool:
+        return self.network == before.network
+
+    async def update(self, intent: Intent, before: Self) -> None:
+        await self.create(intent)
 
     async def delete(self, intent: Intent) -> None:
         await intent.gateways.unset(self.owner)

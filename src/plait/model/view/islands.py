@@ -79,6 +79,12 @@ class Islands:
     def answers_for(self, router: str) -> tuple[RouterInterface, ...]:
         return self._of_router(router).answers_for(router)
 
+    def served_by(self, router: str) -> tuple[RouterInterface, ...]:
+        return self._of_router(router).served_by(router)
+
+    def routed_out(self, network: str) -> tuple[tuple[RouterInterface, str], ...]:
+        return self._of_network(network).routed_out(network)
+
     def joined(self, network: str) -> frozenset[str]:
         return self._of_network(network).joined(network)
 

@@ -263,6 +263,16 @@ class Lens:
         """See `Topology.answers_for`."""
         return self._of_router(router)[1]
 
+    def served_by(self, router: str) -> tuple[RouterInterface, ...]:
+        """See `Topology.served_by`."""
+        self.reads.add(key := Key("served", router))
+        return cast("tuple[RouterInterface, ...]", self._view.derived(key) or ())
+
+    def routed_out(self, network: str) -> tuple[tuple[RouterInterface, str], ...]:
+        """See `Topology.routed_out`."""
+        self.reads.add(key := _common_key("routed out", network))
+        return cast("tuple[tuple[RouterInterface, str], ...]", self._view.derived(key) or ())
+
     def interfaces_on(self, network: str) -> tuple[RouterInterface, ...]:
         """The interfaces of all routers on a network, sorted; without those of disabled ones."""
         self.reads.add(_common_key("interfaces of network", network))

@@ -6,7 +6,7 @@
     topology --> joined networks --> services
     uplinks --> external networks --published ports--> their target networks and services
     published services with backends by address --> the routers on their networks
-    own routers (this is their gateway host) --> the networks that they are on
+    own routers (this is their gateway host) --> the routers behind them, and the networks that they serve
     features --> the networks that they send packets to
 
 A newly read object may make others necessary: read what is needed, and repeat until nothing changes.
@@ -15,7 +15,7 @@ Rule 1: a router is needed if it routes packets of own networks, or if such a ro
 Rule 2: if a route's next hop is an address, the network of that address is needed: a router may have it.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -27,6 +27,8 @@ from plait.model.routers import Peering, Router, StaticRoute
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
 from plait.model.view.view import View
+
+_EVERYTHING = (Span(4, 0, 0), Span(6, 0, 0))
 
 
 class RouterAddress(NamedTuple):
@@ -63,15 +65,17 @@ def needs(
     """
     gateways = frozenset(gateways)
     routed = routing_needs(view, places)
-    routers = routed.routers | gateways
+    behind = routers_behind(view, places, gateways)
+    routers = routed.routers | behind.routers
     outside = frozenset(external) | _gateways(view, routers)
     published, targets = _published(view, outside)
     routing = _routing_of(view, places, _with_addresses(view, published))
     wanted = published.union(*(services(network) for network in routed.joined))
     backends = _backends(view, published)
-    leaving = {interface.network for id in gateways for interface in view.topology.interfaces(id)}
-    joined = routed.joined.union(targets, backends, leaving, *(each.networks(view) for each in features.VIEW))
-    networks = joined | routed.networks | routing.networks | outside
+    joined = routed.joined.union(
+        targets, backends, behind.joined, *(each.networks(view) for each in features.VIEW)
+    )
+    networks = joined | routed.networks | routing.networks | behind.networks | outside
     return Needs(routers | routing.routers, joined, networks, wanted)
 
 
@@ -84,10 +88,22 @@ def _routing_of(view: View, places: Callable[[str], Iterable[RouterAddress]], ow
     search = _Search(view, places)
     for network in own:
         for place in places(network):
-            search.lead_through(place.router, (Span(4, 0, 0), Span(6, 0, 0)))
+            search.lead_through(place.router, _EVERYTHING)
     joined = own.union(*(view.topology.joined(network) for network in own))
     networks = joined | search.networks | _gateways(view, search.routers)
     return Needs(frozenset(search.routers), joined, networks, frozenset())
+
+
+def routers_behind(
+    view: View, places: Callable[[str], Iterable[RouterAddress]], gateways: Collection[str]
+) -> Needs:
+    """Return the routers that may use the gateways of these routers, and the networks that do."""
+    search = _Search(view, places)
+    reached = {each.router for id in gateways for each in view.topology.answers_for(id)}
+    for router in reached.union(gateways):
+        search.lead_through(router, _EVERYTHING)
+    served = frozenset(each.network for id in gateways for each in view.topology.served_by(id))
+    return Needs(frozenset(search.routers), served, served | search.networks, frozenset())
 
 
 def _gateways(view: View, routers: Iterable[str]) -> frozenset[str]:

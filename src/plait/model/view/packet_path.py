@@ -4,7 +4,7 @@ first hop   the endpoint's choice: the target, if it is on a subnet of the endpo
 route       the router's choice: the longest prefix of its routes
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -33,8 +33,8 @@ class PacketPath(msgspec.Struct, frozen=True, kw_only=True):
     """The path of a packet. `hops`: (network, address of the next hop there); several: any of them.
 
     `router` and `route` are None where none is needed. `is_answered`: the router itself is the target;
-    `is_outside`: it leaves through the router's gateway; `elsewhere`: it goes to a router that was learned by
-    BGP.
+    `is_outside`: it leaves through the gateway of `router`, which may be a later one than the sender's;
+    `elsewhere`: it goes to a router that was learned by BGP.
     """
 
     router: Router | None = None
@@ -158,11 +158,14 @@ def way(
     if not known:
         return PacketPath(router=router, reason=_no_route(topology, router, target))
     route = max(known, key=lambda each: each.bits)
+    if route.out_by is not None:
+        return PacketPath(router=topology.routers[route.out_by], route=route, is_outside=True)
     hops = tuple(
         (hop.interface.network, hop.address or target) for hop in route.hops if _is_known(hop, networks)
     )
     if not hops:
-        return PacketPath(router=router, route=route, reason=_dead_end(topology, router, route))
+        reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
+        return PacketPath(router=router, route=route, reason=reason)
     return PacketPath(router=router, route=route, hops=hops)
 
 
@@ -170,6 +173,23 @@ def longest_route(routes: Iterable[Route], target: str) -> Route | None:
     """Return the route that packets for an address take among `routes`."""
     covering = (each for each in routes if span(each.prefix).covers(span(target)))
     return max(covering, key=lambda each: each.bits, default=None)
+
+
+def inward_routes(
+    router: Router, routes: Iterable[Route], served: Collection[RouterInterface]
+) -> list[Route]:
+    """Return the routes by which a router's gateway hosts send packets in: to subnets that it serves.
+
+    A route that covers the router's own external address, such as a default route, names nothing inside.
+    """
+    own = [span(each.address) for each in router.gateway.addresses] if router.gateway else []
+    inside = {each.id for each in served}
+    return [
+        each
+        for each in routes
+        if each.hops and all(hop.interface.id in inside for hop in each.hops)
+        if not any(map(span(each.prefix).covers, own))
+    ]
 
 
 def is_outward(router: Router, routes: Iterable[Route], subnets: Iterable[Subnet], target: str) -> bool:
@@ -208,23 +228,6 @@ def outward_prefixes(router: Router, subnets: Iterable[Subnet]) -> Iterator[str]
     external = _external_subnets(router, subnets)
     yield from ("0.0.0.0/0", "::/0", *(each.prefix for each in external))
     yield from (each.destination for each in external_routes(router, external))
-
-
-def _dead_end(topology: Topology, router: Router, route: Route) -> str:
-    """Return the reason; it names the next router if only that router's gateway could forward the packet."""
-    reason = f"route {route.prefix} of router {router.name!r} leads to no subnet"
-    static = next((each for each in router.routes if each.destination == route.prefix), None)
-    if static is None:
-        return reason
-    beside = (each for own in topology.interfaces(router.id) for each in topology.interfaces_on(own.network))
-    id = static.router or next((each.router for each in beside if each.address in static.next_hops), "")
-    other = topology.routers.get(id)
-    if other is None or other.gateway is None:
-        return reason
-    return (
-        f"{reason}, and router {other.name!r} uses its gateway only for its own subnets: remove the route, "
-        f"and run 'plait router set-gateway {router.name} NETWORK'"
-    )
 
 
 def _is_known(hop: Hop, networks: Mapping[str, Network]) -> bool:

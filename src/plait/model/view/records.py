@@ -111,6 +111,8 @@ _CoreKey = Literal[
     "ranks",
     "room",
     "routes",
+    "served",
+    "routed out",
     "scopes",
     "serves",
 ]

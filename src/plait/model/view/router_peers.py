@@ -40,7 +40,7 @@ def peers(view: View) -> frozenset[str]:
         hosts = gateway_hosts(router)
         if not hosts:
             continue
-        networks = {interface.network for interface in view.topology.interfaces(router.id)}
+        networks = {interface.network for interface in view.topology.served_by(router.id)}
         if view.host in hosts:
             found.update(hosts)
             found.update(_hosts_of(view, networks))

@@ -252,11 +252,13 @@ class View:
                 known = self.get(Router, id) is not None
                 routes = (self.topology.routes(id), self.topology.answers_for(id)) if known else None
                 self._set_derived(key, routes, dirty)
+                self._set_derived(Key("served", id), self.topology.served_by(id) or None, dirty)
                 after |= _next_hops(routes)
             else:
                 is_routed = bool(self.topology.around(network_key(id)))
                 self._set_derived(Key("domain", id), self._domain(id) if is_routed else None, dirty)
                 self._set_derived(Key("joined", id), self.topology.joined(id) if is_routed else None, dirty)
+                self._set_derived(Key("routed out", id), self.topology.routed_out(id) or None, dirty)
         for address in before - after:
             del self._next_hops[address]
         for address in after - before:

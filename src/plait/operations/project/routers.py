@@ -152,7 +152,10 @@ ROUTERS.plain_delete(
 @ROUTERS.argument
 @click.argument("network", shell_complete=names_of("network"))
 @click.option(
-    "--no-snat", is_flag=True, help="Turn off SNAT for IPv4: only endpoints with a floating IP have egress."
+    "--no-snat",
+    is_flag=True,
+    help="Turn off SNAT for IPv4: gateway hosts route it unchanged. Without them, or with --v6 nat66, only "
+    "floating IPs have egress.",
 )
 @click.option(
     "--v6",
@@ -189,11 +192,19 @@ async def set_gateway(
 ) -> Result[RouterRow]:
     """Set a router's external gateway, for egress with SNAT.
 
-    NETWORK is an external network: a name, PROJECT/NAME or an id.
+    NETWORK is an external network: a name, PROJECT/NAME or an id. If the gateway is on it already, all of its
+    options are replaced; it keeps its addresses and its MAC.
     """
     way = None if v6 is None else V6Egress(v6)
     after = await context.intent.gateways.set(
-        router, network, snat=not no_snat, v6=way, hosts=via_hosts, addresses=addresses, mac=mac
+        router,
+        network,
+        snat=not no_snat,
+        v6=way,
+        hosts=via_hosts,
+        addresses=addresses,
+        mac=mac,
+        may_change=True,
     )
     return await ROUTERS.named(context, after)
 

@@ -1,15 +1,20 @@
 """External networks and the routers that lead there."""
 
+from functools import partial
+
 import pytest
+from msgspec.structs import replace
 from tests.unit.intent.outside import routed_out
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, NotFound, PortSpec, Taken, audit
 from plait.intent.external.snat_addresses import claim_exit
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.entities import Ipv6Mode, Network
+from plait.model.entities import Ipv6Mode, LiveHost, Network
 from plait.model.external import V6Egress
+from plait.model.routers import ROUTES_V4
 from plait.store import keys
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 
@@ -126,8 +131,8 @@ async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(
     await refused(
         intent.hosts.delete("h2"),
         InUse,
-        "host 'h2' is a gateway host of router 'edge': give the router another gateway first "
-        "('plait router unset-gateway edge')",
+        "host 'h2' is a gateway host of router 'edge': name other hosts first "
+        "('plait router set-gateway edge NETWORK --via-host HOST')",
     )
     await intent.routers.create("second")
     await intent.gateways.set("second", "ext", hosts=["h1"])
@@ -167,6 +172,40 @@ async def test_a_router_takes_the_address_and_the_mac_that_it_is_given(intent: I
     await refused(again, Taken, f"MAC {mac} is taken in network 'more'")
 
 
+async def test_a_gateway_changes_in_one_commit_and_keeps_its_addresses(
+    intent: Intent, store: MemoryStore, refused
+) -> None:
+    await routed_out(intent)
+    for host in ("h1", "h2"):
+        await intent.hosts.create(host)
+    change = partial(intent.gateways.set, "edge", may_change=True)
+    before = (await change("ext", hosts=["h1", "h2"], mac="02:00:00:00:00:77")).gateway
+    revision = (await store.snapshot(keys.GATEWAYS)).revision
+    router = await change("ext", hosts=["h1"])
+    assert (await store.snapshot(keys.GATEWAYS)).revision == revision + 1
+    assert router.gateway == replace(before, hosts=("h1",))
+    await intent.hosts.delete("h2")
+    v4, v6 = (each.address for each in before.addresses)
+    other = (await change("ext", hosts=["h1"], addresses=["203.0.113.77", v6])).gateway
+    assert [each.address for each in other.addresses] == ["203.0.113.77", v6]
+    await intent.floating.create("ext", address=v4)
+    assert (await change("ext")).gateway.addresses == ()
+    await intent.networks.create("bare", physical="lab")
+    await refused(change("bare"), Taken, "has a gateway already, to network 'ext'")
+
+
+async def test_ipv4_is_routed_only_when_all_agents_can(intent: Intent, store: MemoryStore, refused) -> None:
+    await routed_out(intent)
+    await intent.hosts.create("h1")
+    change = partial(intent.gateways.set, "edge", "ext", hosts=["h1"], snat=False, may_change=True)
+    await store.commit([], [Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="172.16.0.1")))])
+    await refused(change(), IntentError, "(h1) can't route IPv4 without SNAT yet")
+    assert encode(await change(v6=V6Egress.NAT66)).startswith(b'{"schema":1,')
+    new = LiveHost(name="h1", vtep="172.16.0.1", abilities=(ROUTES_V4,))
+    await store.commit([], [Put(keys.host("h1"), encode(new))])
+    assert encode(await change()).startswith(b'{"schema":5,')
+
+
 async def test_a_gateway_that_can_not_be_is_refused(intent: Intent, refused) -> None:
     await routed_out(intent)
     await intent.hosts.create("h1")
@@ -180,9 +219,6 @@ async def test_a_gateway_that_can_not_be_is_refused(intent: Intent, refused) -> 
     await refused(set_("r", "ext", hosts=["h1", "h1"]), Invalid, "gateway host 'h1' is named twice")
     await refused(set_("r", "ext", hosts=[f"h{n}" for n in range(17)]), Invalid, "16 is the most")
     await refused(set_("r", "bare", hosts=["h1"]), NotFound, "has no subnet that router 'r' could have")
-    await refused(
-        set_("r", "ext", hosts=["h1"], snat=False), IntentError, "this gateway would translate nothing"
-    )
     assert (await set_("r", "bare")).gateway is not None
 
 

@@ -1,0 +1,111 @@
+"""From a gateway host to the inside, by the router's routes: replies to SNAT, and untranslated packets.
+
+On a gateway host, whether it is the first or not
+    ENTER           to the router's MAC and to an untranslated prefix --> ENTER_FIT --> ENTER_BACKEND
+                    the same from a prefix inside --> drop (RFC 3704)
+    ENTER_BACKEND   by the longest prefix --> NEIGHBOUR, and on as any packet; several next hops: ENTER_SLOT
+    LEAVE           from an untranslated prefix --> out, with the router's MAC
+    UPLINK          another router's next hop is this router --> ENTER
+On the endpoint's host
+    L2              from `FROM_OUTSIDE_MAC` --> the endpoint, as any packet from outside (`ingress.py`)
+
+Untranslated packets leave no state on the gateway host, so a failover breaks no connection. Their source MAC
+marks them between hosts, because an external sender is a member of no security group, whatever its address.
+"""
+
+from collections.abc import Iterator
+
+from plait.apps.external import back_in, from_beside
+from plait.apps.ingress import delivered, gateways_on, going_into, inside
+from plait.apps.route import by_links, links_of
+from plait.flows.actions import LARGEST_MTU_BYTES
+from plait.flows.address_numbers import mac_number, prefix_match
+from plait.flows.flow import Flow, flow
+from plait.flows.matches import ETH_TYPES, next_hop_is
+from plait.flows.pipeline import SPOOFED_PRIORITY, Table
+from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.model.entities import Network
+from plait.model.routers import Router
+from plait.model.topology import Route, span
+from plait.model.view.lens import Lens
+from plait.model.view.packet_path import inward_routes
+from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_field
+from plait.wire.openflow.oxm import match
+
+FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
+"""Between hosts: the source MAC of packets that a gateway host has routed in without translation."""
+_LOWEST_PRIORITY = 20
+"""With a prefix's length it stays below the flows of renumbered pings, and below `SPOOFED_PRIORITY`."""
+
+
+def routes(lens: Lens, router: Router, external: Network, mac: int, version: int) -> Iterator[Flow]:
+    """Yield a gateway host's flows for one IP version; `mac` is the router's on the external network."""
+    gateway = router.gateway
+    if gateway is None or (address := gateway.address(version)) is None:
+        return
+    known = inward_routes(router, lens.routes(router.id), lens.served_by(router.id))
+    own = [each for each in known if span(each.prefix).version == version]
+    for route in own:
+        is_routed = gateway.is_routed(route.prefix)
+        yield from _into(lens, router, external, route, mac, is_routed=is_routed)
+        if is_routed:
+            yield from _untranslated(lens, router, external, route, mac)
+    if any(gateway.is_routed(each.prefix) for each in own):
+        yield from from_beside(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
+        # A switch gets no answer to its own ARP request.
+        yield flow(
+            Table.UPLINK, 150, match(**NETWORK.is_(external.vni), **next_hop_is(address)), back_in(mac)
+        )
+
+
+def _into(
+    lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
+) -> Iterator[Flow]:
+    asked = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
+    mark = FROM_OUTSIDE_MAC if is_routed else None
+    links = [FROM_TUNNEL.set(0) + each for each in links_of(lens, route, mark=mark)]
+    tables = Table.ENTER_BACKEND, Table.ENTER_SLOT
+    priority = _LOWEST_PRIORITY + route.bits
+    if links:
+        yield from by_links(priority, {**asked, "eth_dst": mac}, links, goto(Table.NEIGHBOUR), tables=tables)
+    else:
+        # No wider route may take its packets elsewhere.
+        yield flow(Table.ENTER_BACKEND, priority, match(**asked, eth_dst=mac), b"")
+
+
+def _untranslated(lens: Lens, router: Router, external: Network, route: Route, mac: int) -> Iterator[Flow]:
+    of_external, of_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
+    source, destination = prefix_match(route.prefix, "src"), prefix_match(route.prefix, "dst")
+    out = instructions(apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
+    yield flow(Table.LEAVE, 90, match(**of_external, **of_router, **source), out)
+    yield flow(Table.ENTER, SPOOFED_PRIORITY, match(**of_external, eth_dst=mac, **source), b"")
+    networks = filter(None, (lens.network(hop.interface.network) for hop in route.hops))
+    narrowest = min(networks, key=lambda each: lens.mtu_bytes(each) or LARGEST_MTU_BYTES, default=None)
+    if narrowest is None:
+        return
+    fits = instructions(apply(going_into(lens, narrowest)), goto(Table.ENTER_FIT))
+    yield flow(
+        Table.ENTER, _LOWEST_PRIORITY + route.bits, match(**of_external, eth_dst=mac, **destination), fits
+    )
+    routed = apply(dec_ttl(), NETWORK.set(external.vni), ROUTER.set(router.vni))
+    fitting = match(**NETWORK.is_(narrowest.vni), eth_dst=mac, eth_type=destination["eth_type"])
+    yield flow(Table.ENTER_FIT, 90, fitting, instructions(routed, goto(Table.ENTER_BACKEND)))
+
+
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows to an endpoint of this host for packets that a gateway host has routed in."""
+    endpoint = lens.endpoint(id)
+    if endpoint is None or endpoint.ofport is None:
+        return
+    ways: dict[bytes, bytes] = {}
+    for interface, _, gateway in gateways_on(lens, endpoint.network):
+        external = lens.network(gateway.network) if gateway.hosts else None
+        if external is None or not gateway.routes_version(interface.version):
+            continue
+        for address in (each for each in endpoint.ips if span(interface.prefix).covers(span(each))):
+            if (to := inside(lens, endpoint, address, external)) is not None:
+                macs = {"eth_src": FROM_OUTSIDE_MAC, "eth_dst": mac_number(to.mac)}
+                came = match(**NETWORK.is_(to.network.vni), **macs, eth_type=ETH_TYPES[interface.version])
+                # Track the connection, or a floating IP would translate its answers as a new one.
+                ways.setdefault(came, delivered(to, b"", dec=False))
+    yield from (flow(Table.L2, 120, came, way) for came, way in ways.items())
