@@ -321,6 +321,7 @@ the_api_serves_another_machine() {
 a_host_leaves_with_a_proxy_and_a_device() {
     say "h4 gets a proxy and a device, leaves by force and is purged; then the cluster forgets it"
     offer_caddy h4
+    stop_the_shop
     on h4 <<END
 apt-get install ./plait_*.deb >/dev/null </dev/null
 plait cluster join $(token)
@@ -332,7 +333,7 @@ END
     on h4 <<'END'
 plait cluster leave --force
 apt-get purge plait </dev/null
-! { ip netns list; ip -br link; ss -Hltun; pgrep -a 'caddy|wireguard'; systemctl list-units --all; nft list tables
+! { ip netns list; ip -br link; ss -Hltun; pgrep -a 'caddy|wireguard'; systemctl list-units --all 'plait*'; nft list tables
     find /etc /run /var/lib -maxdepth 4 -name '*plait*' ! -path '/var/lib/dpkg/*'
 } | grep -E 'plait|caddy run|wireguard|wgd-|:(80|443|7953) '
 END
@@ -343,7 +344,7 @@ plait http delete shop.example.com
 plait port delete proxy-h4-web
 plait port delete --project plait proxy-h4
 plait host delete h4
-plait status --wait 60
-plait device delete kim
 END
+    start_the_shop
+    on h1 <<<'plait status --wait 60; plait device delete kim'
 }

@@ -9,9 +9,7 @@ a_name_is_served_by_https() {
     scripts/setup pebble:pebble openssl:openssl faketime:faketime
     start_pebble
     offer_caddy 'h1 h2'
-    # The tutorial's shop has port 80 of every host.
-    on h2 <<<'docker stop two'
-    eventually h1 '! plait published | grep -w shop'
+    stop_the_shop
     sed "s|^plait proxy setup .*|& --ca https://$acme_host:14000/dir --ca-file pebble.crt|" $how_to >"$place/https.md"
     follow "$place/https.md" '^# Serve a host name'
     within 60 "both proxies serve the name" both_proxies_answer
@@ -27,8 +25,18 @@ a_name_is_served_by_https() {
     ! grep 'set INVALID' "$place/pebble.log" || fail "a challenge has failed"
     follow $how_to '^## Remove the proxy'
     on_each 'h1 h2' 'plait proxy remove --purge; ! find /etc /run /var/lib -maxdepth 4 -name "plait-proxy*" | grep .'
-    on h2 <<<'docker rm -f shop-1; docker start two'
+    on h2 <<<'docker rm -f shop-1'
     stop_process pebble
+    start_the_shop
+}
+
+stop_the_shop() { # The tutorial's shop has port 80 of every host.
+    on h2 <<<'docker stop two'
+    eventually h1 '! plait published | grep -w shop'
+}
+
+start_the_shop() {
+    on h2 <<<'docker start two'
     within 120 "the tutorial's shop is back" fetches http://192.0.2.11/large
 }
 
