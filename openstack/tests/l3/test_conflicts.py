@@ -13,7 +13,6 @@ from neutron_lib.plugins import directory
 from plait.diagnose.problems import reported_problems
 from plait.intent import PortSpec
 from plait.intent.external.snat_addresses import claim_exit
-from plait.model.entities import HostRoute
 from plait_neutron.sync import queue
 from plait_neutron.sync.kind import Ref
 from plait_neutron.sync.worker import Worker
@@ -50,11 +49,12 @@ class TestConflicts(Followed):
         firewall = self.machine(pairs=["10.0.0.1"])
         assert self.agree() == []
         subnet = self.do(self.plait.subnets.get(self.subnet_id))
-        assert (subnet.gateway, subnet.routes) == (None, (HostRoute("0.0.0.0/0", "10.0.0.1"),))
+        assert (subnet.port_gateway, subnet.routes) == ("10.0.0.1", ())
         assert self.in_plait(firewall).shared_ips == ("10.0.0.1",)
         self.add_router()
         assert len(self.agree()) == 1
-        assert self.do(self.plait.subnets.get(self.subnet_id)).gateway == "10.0.0.1"
+        subnet = self.do(self.plait.subnets.get(self.subnet_id))
+        assert (subnet.gateway, subnet.has_gateway_port) == ("10.0.0.1", False)
 
     def test_a_port_closes_although_plait_refuses_its_new_address(self) -> None:
         router, port = self.add_router(), self.machine(pairs=["10.0.0.51"])

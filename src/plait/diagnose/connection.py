@@ -202,6 +202,8 @@ class ConnectionCheck:
         )
         if hop.reason:
             return hop, PacketPath(reason=self._disabled_router(sender) or hop.reason)
+        if hop.is_port:
+            return hop, PacketPath(hops=((sender.network, hop.machine),))
         if hop.machine and is_neighbour:
             return hop, PacketPath(hops=((sender.network, target),))
         if hop.machine:

@@ -148,6 +148,8 @@ class _FromInside(Tracing):
                 self._send_to(mac_number(self._target.mac), own)
             return self._no_first_hop(hop)
         self._note_route(hop, way)
+        if hop.is_port:
+            self._target = next(iter(self._check.holders(way.hops)), None)
         mac = self._ask(self._source, own, hop, self._address)
         if mac is None:
             return self._unanswered(hop)
@@ -197,12 +199,12 @@ class _FromInside(Tracing):
             return f"no host answers for the gateway {hop.gateway.address}: {self._last.path.losses[0]}"
         if self._target is not None:
             return self._not_ready(self._target) or str(self._last.path.losses[0])
-        return self._no_holder()
+        return self._no_holder(hop.machine)
 
-    def _no_holder(self) -> str:
+    def _no_holder(self, address: str = "") -> str:
         network = self._network(self._source.network)
         self._verdict.way_out = f"'plait port list --network {network}' shows the addresses that are there"
-        return f"no port in network {network!r} has the address {self._address}"
+        return f"no port in network {network!r} has the address {address or self._address}"
 
     def _send_to(self, mac: int, own: str) -> str:
         """Send the packet itself; a reason if it does not arrive where it should."""

@@ -469,6 +469,7 @@ def _elsewhere(there: Passage, receiver: Port | None) -> str:
     if (
         receiver is None
         or there.leaving is not None
+        or there.hop.is_port
         or any(each.port.id == receiver.id for each in there.arrivals)
     ):
         return ""

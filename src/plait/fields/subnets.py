@@ -56,10 +56,16 @@ class SubnetFields:
         _gateway,
         Flag(
             "--gateway ADDRESS",
-            create="Gateway address; no port gets it [default: the first address].",
+            create="Gateway address [default: the first address].",
             clear=_NO_GATEWAY,
         ),
-        Flag("--gateway ADDRESS", set="New gateway address; no port may have it.", clear=_NO_GATEWAY),
+        Flag("--gateway ADDRESS", set="New gateway address.", clear=_NO_GATEWAY),
+    )
+    gateway_port: bool = option(
+        False,
+        "Whether a port may have the gateway's address.",
+        Flag("--gateway-port/--no-gateway-port", "Let a port, such as a firewall, have the gateway address."),
+        stored="has_gateway_port",
     )
     pool: str | None = option(
         None,
@@ -172,6 +178,7 @@ class SubnetRow(TypedDict):
     network_id: str
     prefix: str
     gateway: str | None
+    gateway_port: bool
     pool: str | None
     physical: str | None
     dhcp: bool | None

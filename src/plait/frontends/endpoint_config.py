@@ -10,7 +10,7 @@ from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 from plait.net.links import End, Route
-from plait.protocols.lease import default_router
+from plait.protocols.lease import router_of
 from plait.protocols.subnets import with_resolvers
 
 _EVERYWHERE = {4: "0.0.0.0/0", 6: "::/0"}
@@ -56,7 +56,7 @@ def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
     for subnet in own:
         for route in subnet.routes:
             routes.setdefault(route.destination, route.next_hop)
-        if (router := default_router(subnet, interfaces)) is not None:
+        if (router := router_of(port, subnet, interfaces)) is not None:
             routes.setdefault(_EVERYWHERE[subnet.version], router)
     return InterfaceConfig(
         end=End(

@@ -274,7 +274,9 @@ class HostRoute(msgspec.Struct, frozen=True, gc=False):
 
 
 class Subnet(Titled, frozen=True, kw_only=True, gc=False):
-    """A prefix of a network. `gateway` is reserved and never given to a port; it may lie outside `prefix`.
+    """A prefix of a network. `gateway` is reserved, and may lie outside `prefix`.
+
+    With `has_gateway_port` a port may ask for the gateway's address, and the host does not answer there.
 
     `dhcp` (IPv4) and `ipv6_mode` decide how endpoints get their address; the fields after them are settings
     that endpoints receive with it. `lease_s`: the lifetime of a lease. `resolver`: the address at which the
@@ -305,6 +307,7 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     pool: tuple[str, str] | None = None
     physical: str | None = None
     ipam: str | None = None
+    has_gateway_port: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -318,6 +321,9 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
         if self.resolver is not None and checks.ip(self.resolver, "resolver") not in prefix:
             way_out = "choose one inside, or leave it out to answer DNS queries at the gateway"
             raise Invalid(f"resolver {self.resolver} lies outside {self.prefix}: {way_out}")
+        if self.has_gateway_port and self.gateway in (None, self.resolver):
+            fault = "has no gateway" if self.gateway is None else f"has its resolver at {self.gateway}"
+            raise Invalid(f"subnet {self.prefix} {fault}, so no port can be its gateway: change one of them")
         if self.version == 6 and self.ipv6_mode.is_autonomous and prefix.prefixlen != 64:
             way_out = f"choose a /64, or ipv6 mode {Ipv6Mode.STATEFUL}"
             raise Invalid(
@@ -333,6 +339,16 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
             checks.address(address, "server")
         for domain in (*self.search, *((self.domain,) if self.domain is not None else ())):
             checks.domain(domain)
+
+    @property
+    def needs_schema(self) -> int:
+        """An agent that does not know `has_gateway_port` would answer at that port's address."""
+        return 5 if self.has_gateway_port else 1
+
+    @property
+    def port_gateway(self) -> str | None:
+        """The gateway, if a port may have that address."""
+        return self.gateway if self.has_gateway_port else None
 
     @property
     def version(self) -> int:
@@ -486,6 +502,10 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     def shared_ips(self) -> tuple[str, ...]:
         """The single addresses of its pairs. Several ports may have the same one, and one of them uses it."""
         return tuple(pair.address for pair in self.address_pairs if pair.address is not None)
+
+    def is_gateway_of(self, subnet: Subnet) -> bool:
+        """Whether it has or shares the address of a subnet's gateway."""
+        return subnet.port_gateway in (*self.ips, *self.shared_ips)
 
 
 class Host(Entity, frozen=True, kw_only=True, gc=False):

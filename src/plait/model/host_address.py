@@ -44,9 +44,10 @@ def any_resolver(*, version: int) -> str:
 def resolver_of(network: Network, subnet: Subnet) -> str | None:
     """Return the address at which endpoints of a subnet send DNS queries.
 
-    A physical network's gateway may be a machine there, which answers for itself.
+    A gateway port answers for itself, and so does the gateway of a physical network.
     """
-    return subnet.resolver or (subnet.gateway if network.physical is None else None)
+    is_ours = network.physical is None and not subnet.has_gateway_port
+    return subnet.resolver or (subnet.gateway if is_ours else None)
 
 
 def checked_from(address: str, network: Network, subnets: Iterable[Subnet], service: Service | None) -> str:

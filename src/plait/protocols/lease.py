@@ -8,6 +8,7 @@ from ipaddress import IPv4Network
 import msgspec
 
 from plait.model.entities import Network, Port, Subnet
+from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.routers import RouterInterface
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
 from plait.wire.dhcp import NO_ADDRESS, Bootstrap, Option, classless_routes, encode_options
@@ -73,13 +74,13 @@ def leases_of(
 ) -> Leases | None:
     """Return a port's leases, from its network's subnets and routers; None when no subnet of its uses DHCP.
 
-    `served`: addresses at which the host answers the endpoint. Without a router it gets a route to them.
+    `served`: addresses at which the host answers the endpoint. It gets routes to them if it needs any.
     """
     of_id = {subnet.id: subnet for subnet in subnets if subnet.dhcp and subnet.version == 4}
     interfaces = tuple(interfaces)
     on_link = tuple(address for address in served if ":" not in address)
     leases = tuple(
-        _lease(fixed.address, port, subnet, default_router(subnet, interfaces), mtu_bytes, on_link)
+        _lease(fixed.address, port, subnet, router_of(port, subnet, interfaces), mtu_bytes, on_link)
         for fixed in port.addresses
         if (subnet := of_id.get(fixed.subnet)) is not None
     )
@@ -93,9 +94,14 @@ def default_router(subnet: Subnet, interfaces: Iterable[RouterInterface]) -> str
     """Return the default gateway of a subnet's endpoints: the router at the gateway address, else the router
     with the lowest address, else the gateway address, which has no router yet."""
     addresses = [interface.address for interface in interfaces if interface.subnet == subnet.id]
-    if not addresses or subnet.gateway in addresses:
+    if not addresses or subnet.gateway in addresses or subnet.has_gateway_port:
         return subnet.gateway
     return min(addresses)
+
+
+def router_of(port: Port, subnet: Subnet, interfaces: Iterable[RouterInterface]) -> str | None:
+    """Return the default gateway of one endpoint; None for the one that is the gateway."""
+    return None if port.is_gateway_of(subnet) else default_router(subnet, interfaces)
 
 
 def _lease(
@@ -107,7 +113,12 @@ def _lease(
     on_link: tuple[str, ...],
 ) -> Lease:
     server = FALLBACK_SERVER if router is None else _packed(router)
-    options = _chosen(port, subnet, router, mtu_bytes, () if router is not None else on_link)
+    if subnet.has_gateway_port:
+        # The host's services must work while the gateway port is down.
+        server, on_link = FALLBACK_SERVER, (*on_link, *(each for each in subnet.dns if each == LINK_LOCAL_V4))
+    elif router is not None:
+        on_link = ()
+    options = _chosen(port, subnet, router, mtu_bytes, on_link)
     encoded = encode_options(options)
     informed = encode_options({code: value for code, value in options.items() if code not in _TIMES})
     identified = encode_options({Option.SERVER_ID: server})

@@ -3,7 +3,7 @@
 import msgspec
 
 from plait.model.entities import Network, Subnet
-from plait.model.host_address import resolver_of
+from plait.model.host_address import any_resolver, resolver_of
 from plait.model.view.lens import Lens
 
 
@@ -18,7 +18,12 @@ def with_resolvers(lens: Lens, network: Network) -> tuple[Subnet, ...]:
         return subnets
     return tuple(
         msgspec.structs.replace(subnet, dns=(resolver,))
-        if not subnet.dns and (resolver := resolver_of(network, subnet)) is not None
+        if not subnet.dns and (resolver := _resolver(network, subnet)) is not None
         else subnet
         for subnet in subnets
     )
+
+
+def _resolver(network: Network, subnet: Subnet) -> str | None:
+    elsewhere = any_resolver(version=subnet.version) if subnet.has_gateway_port else None
+    return resolver_of(network, subnet) or elsewhere

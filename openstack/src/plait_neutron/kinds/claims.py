@@ -3,7 +3,7 @@
 Rule 1: a port on a host, a router and a floating IP keep their addresses and MACs. Another port's pair that
 names one of them is left out. An address of a port on no host is a virtual one, and free for pairs.
 Rule 2: a machine may have its subnet's gateway address, as its own or as a pair, unless a router has it. The
-subnet then has no gateway in Plait, and DHCP names the machine as the router.
+subnet then has a gateway port in Plait.
 Rule 3: the gateway of an external network is always the router outside.
 
 Code that changes the result of a query here must call `changed`.

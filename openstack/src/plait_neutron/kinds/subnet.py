@@ -32,7 +32,6 @@ _IPV6_MODES = {
 }
 IPAM = "Neutron"
 _ROUTER = {"ip_version": 4, "opt_name": "router"}
-_DEFAULT = "0.0.0.0/0"
 _NO_SERVERS = ("0.0.0.0", "::")
 """As the only DNS server of a subnet: its endpoints get none."""
 
@@ -82,6 +81,7 @@ class SubnetKind(Kind[Subnet]):
         if row["physical"] is not None and row["network"].get("router:external"):
             raise Invalid(NOT_OUTSIDE)
         settings = _settings(row, network)
+        settings["has_gateway_port"] = bool(row.get("has_machine_as_gateway") and _gateway(row))
         subnet = make_subnet(network, row["cidr"], name=row["id"], gateway=_gateway(row), **settings)
         return msgspec.structs.replace(
             subnet, id=row["id"], title=title(row), physical=row["physical"], ipam=IPAM
@@ -139,7 +139,7 @@ def is_routable(prefix: str) -> bool:
 
 def _gateway(row: Row) -> str | None:
     """Return the gateway, if it is valid in Plait. Neutron accepts any address."""
-    if row["gateway_ip"] is None or row.get("has_machine_as_gateway"):
+    if row["gateway_ip"] is None:
         return None
     prefix, gateway = checks.prefix(row["cidr"]), checks.ip(row["gateway_ip"])
     ends = (prefix.network_address, prefix.broadcast_address) if prefix.version == 4 else ()
@@ -172,10 +172,6 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
         settings["dhcp"] = row["enable_dhcp"]
         if row["gateway_ip"] is not None and _gateway(row) is None:
             settings["dhcp_options"] = dhcp_options([_ROUTER | {"opt_value": row["gateway_ip"]}])
-        if row.get("has_machine_as_gateway") and _is_next_hop(row["gateway_ip"], prefix):
-            # A client that receives classless routes ignores the router option (RFC 3442).
-            has_default = any(each.destination == _DEFAULT for each in settings["routes"])
-            settings["routes"] += () if has_default else (HostRoute(_DEFAULT, row["gateway_ip"]),)
     else:
         settings["ipv6_mode"] = _ipv6_mode(row, network)
     return settings

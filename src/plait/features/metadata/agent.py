@@ -39,7 +39,7 @@ from plait.model.entities import Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
 from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.protocols.lease import default_router
+from plait.protocols.lease import router_of
 from plait.protocols.subnets import with_resolvers
 from plait.retry import Retry
 
@@ -134,7 +134,7 @@ def _interface(lens: Lens, port: Port) -> GuestInterface:
     subnets = {subnet.id: subnet for subnet in with_resolvers(lens, network)}
     routers = lens.interfaces_on(network.id)
     addresses = (
-        (fixed.address, subnet, default_router(subnet, routers))
+        (fixed.address, subnet, router_of(port, subnet, routers))
         for fixed in port.addresses
         if (subnet := subnets.get(fixed.subnet)) is not None
     )

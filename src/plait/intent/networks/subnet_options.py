@@ -29,6 +29,7 @@ class EndpointSettings(TypedDict, total=False):
     routes: tuple[HostRoute, ...]
     dhcp_options: tuple[DhcpOption, ...]
     resolver: str | None
+    has_gateway_port: bool
 
 
 def fields(settings: EndpointSettings) -> dict[str, Any]:

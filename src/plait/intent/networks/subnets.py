@@ -71,7 +71,7 @@ class Subnets(NamedObjects[Subnet]):
             _refuse_gateways_of_others(subnet, view)
             reached = await refuse_reached(self.store, view.network, subnet)
             for what, address in (("gateway", subnet.gateway), ("resolver", subnet.resolver)):
-                if address is not None:
+                if address is not None and address != subnet.port_gateway:
                     await refuse_covered(self.store, view, checks.ip(address), f"the {what} {address}")
             return plan_creation(subnet, view.unchanged, *reached, *place, writes=[touched(view.network)])
 
@@ -121,7 +121,7 @@ class Subnets(NamedObjects[Subnet]):
                 compares, writes = [*compares, *conditions], [*writes, *of_routers]
             if after.physical != before.physical:
                 compares.extend(await check_place(self.store, after, view))
-            if after.gateway != before.gateway:
+            if (after.gateway, after.has_gateway_port) != (before.gateway, before.has_gateway_port):
                 compares.extend(await self._check_gateway(before, after, view))
             if after.resolver != before.resolver:
                 compares.extend(await self._check_resolver(after, view))
@@ -183,13 +183,15 @@ class Subnets(NamedObjects[Subnet]):
     async def _check_gateway(self, before: Subnet, after: Subnet, view: NetworkView) -> Sequence[Compare]:
         """Return compares that hold while no router or port prevents another gateway. Raises InUse, Taken."""
         interfaces = [each for each in view.interfaces if each.subnet == before.id]
-        if at := next((each for each in interfaces if each.address == before.gateway), None):
+        at = next((each for each in interfaces if each.address == before.gateway), None)
+        if at is not None and after.gateway != before.gateway:
             router = await self._router_of(at)
             raise InUse(
                 f"{router} has the gateway {before.gateway} of subnet {before.prefix}",
                 f"run 'plait router interface remove ROUTER {before.prefix}' first",
             )
-        if after.gateway is None or any(each.address == after.gateway for each in interfaces):
+        is_routers = any(each.address == after.gateway for each in interfaces)
+        if after.gateway is None or after.has_gateway_port or is_routers:
             return []
         return await self._check_free(after, after.gateway, "gateway", view)
 

@@ -96,7 +96,7 @@ def check_among(ports: Sequence[Port]) -> None:
 def refuse_gateways(view: NetworkView, pair: AddressPair) -> None:
     """Raises Invalid if a pair is the address of a gateway, a resolver or a router alone."""
     for subnet in view.subnets:
-        if pair.address is not None and pair.address in (subnet.gateway, subnet.resolver):
+        if pair.address in {subnet.gateway, subnet.resolver} - {None, subnet.port_gateway}:
             what = "gateway" if pair.address == subnet.gateway else "resolver"
             raise Invalid(f"address pair {pair.prefix} is the {what} of {subnet.prefix}: {_FREE}")
     for interface in view.interfaces:

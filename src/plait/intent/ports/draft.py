@@ -218,7 +218,14 @@ def explicit_addresses(asked: tuple[str, ...], view: NetworkView, mac: str) -> l
     for text in asked:
         address = spelling.address(text)
         subnet = subnet_around(address, view)
-        canonical = addresses.check_choice(subnet, address)
+        canonical = str(address)
+        if canonical == subnet.gateway and not subnet.has_gateway_port:
+            raise Invalid(
+                f"address {address} is the gateway of {subnet.prefix}: choose another, or run "
+                f"'plait subnet set {subnet.name} --gateway-port'"
+            )
+        if canonical != subnet.gateway:
+            addresses.check_choice(subnet, address)
         if subnet.is_autonomous:
             addresses.check_autonomous(subnet, canonical, mac)
         if fixed and any(each.address == canonical for each in fixed):

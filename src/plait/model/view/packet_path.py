@@ -20,11 +20,13 @@ _NOT_ROUTED = ("169.254.0.0/16", "224.0.0.0/4", "fe80::/10", "ff00::/8")
 class FirstHop(msgspec.Struct, frozen=True):
     """The first hop of an endpoint's packet: `gateway`, `machine`, or the target. `reason`: why it has none.
 
-    `machine`: the address of a router on the physical network, which Plait does not know.
+    `machine`: the address of a router on the physical network, which Plait does not know; or, if it
+    `is_port`, that of the subnet's gateway port.
     """
 
     gateway: RouterInterface | None = None
     machine: str = ""
+    is_port: bool = False
     reason: str = ""
     note: str = ""
 
@@ -82,6 +84,14 @@ def first_hop(
     gateway = _gateway(home, standing, target)
     if gateway is not None:
         return FirstHop(gateway)
+    if port.is_gateway_of(home):
+        return FirstHop(
+            reason=f"{target} lies outside {home.prefix}, whose gateway is port {port.name!r} itself: ask "
+            "about another port of that machine"
+        )
+    if home.port_gateway is not None:
+        note = f"via {home.gateway}, the subnet's gateway port: Plait does not know where that forwards to"
+        return FirstHop(machine=home.port_gateway, is_port=True, note=note)
     outside = home.gateway if network is not None and network.physical is not None else None
     if is_neighbour and outside is not None:
         note = f"via {outside}, a router on the physical network that Plait does not know"
@@ -115,7 +125,8 @@ def _gateway(home: Subnet, standing: list[RouterInterface], target: str) -> Rout
     ]
     address = max(routes)[1] if routes else home.gateway
     exact = next((each for each in standing if address is None or ip(each.address) == ip(address)), None)
-    return exact if exact is not None or home.version == 4 else next(iter(standing), None)
+    is_chosen = exact is not None or home.version == 4 or home.has_gateway_port
+    return exact if is_chosen else next(iter(standing), None)
 
 
 def way(

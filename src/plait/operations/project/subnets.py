@@ -43,7 +43,7 @@ SUBNETS = Collection(subnet, Subnet, lambda intent: intent.subnets, _rows, Subne
 )
 @click.argument("prefix")
 @object_option("--network", required=True, help="The subnet's network: name or id.")
-@create_flags(SubnetFields, "name gateway pool physical")
+@create_flags(SubnetFields, "name gateway gateway-port pool physical")
 async def create(context: Context, prefix: str, network: str, settings: Settings) -> Result[SubnetRow]:
     """Create a subnet, such as 10.0.0.0/24 or fd00::/64."""
     _read_options(settings, 6 if ":" in prefix else 4)
@@ -55,7 +55,7 @@ async def create(context: Context, prefix: str, network: str, settings: Settings
 @SUBNETS.argument
 @set_flags(
     SubnetFields,
-    "prefix gateway pool title dhcp ipv6-mode lease dns resolver ntp domain search route option "
+    "prefix gateway gateway-port pool title dhcp ipv6-mode lease dns resolver ntp domain search route option "
     "no-dns no-ntp no-search no-routes no-options no-domain no-resolver",
 )
 async def set_(context: Context, subnet: str, settings: Settings) -> Result[SubnetRow]:
