@@ -12,7 +12,8 @@ The flow of a rule matches the traffic once more, so that each rule has its own 
 the same effect share one flow: the first of them has it, one that logs before all others.
 
 An address of a group's member counts within the domains of the ports that are filtered here, so that tenants
-with the same addresses never meet; a prefix of an address group counts everywhere.
+with the same addresses never meet; a prefix of an address group counts everywhere. On a physical network it
+also counts for the other networks of its VRF (`model/vrfs.py`).
 
 VRRP, OSPF and RIP use link-local addresses over IPv6. So the link-local addresses of a member that joined
 such a protocol's group count, too, in its network: any of its own MAC, because systems choose them freely.
@@ -45,10 +46,12 @@ from plait.flows.matches import ANSWERING, ETH_TYPES, IP_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, meter_of_logs, punt
 from plait.flows.registers import DOMAIN, NETWORK, POLICY
+from plait.model.entities import Network
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.slots import Slot, other_side, slots_of
 from plait.model.verdict import default_of
 from plait.model.view.lens import Lens, Policy
+from plait.model.vrfs import home_in_vrf
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
 from plait.wire.openflow.oxm import match
@@ -210,9 +213,23 @@ def member(lens: Lens, id: str) -> Iterator[Flow]:
         for address in endpoint.ips:
             yield from _clauses(sets, address, {**DOMAIN.is_(domain)})
     network = lens.network(endpoint.network)
+    if network is not None and network.vrf is not None:
+        for other, address in _seen_in_vrf(lens, lens.vrf(network.vrf), network.id, endpoint.ips):
+            yield from _clauses(sets, address, {**NETWORK.is_(other.vni)})
     if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in endpoint.multicast):
         mac = mac_number(endpoint.mac)
         yield from _clauses(sets, _LINK_LOCAL, {**NETWORK.is_(network.vni)}, mac=mac)
+
+
+def _seen_in_vrf(
+    lens: Lens, vrf: Sequence[Network], home: str, addresses: Sequence[str]
+) -> Iterator[tuple[Network, str]]:
+    """Yield each network with filtered ports here, with each of the addresses that mean `home` there."""
+    for other in vrf:
+        if other.id != home and lens.is_filtered(other.id):
+            near = lens.joined(other.id)
+            subnets = [each for id in {*near, *(each.id for each in vrf)} for each in lens.subnets(id)]
+            yield from ((other, each) for each in addresses if home_in_vrf(each, subnets, near) == home)
 
 
 def address_group_prefix(lens: Lens, id: str) -> Iterator[Flow]:

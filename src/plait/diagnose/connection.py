@@ -24,6 +24,7 @@ from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
 from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
 from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, router_to, way
+from plait.model.vrfs import home_in_vrf
 
 
 def first_packet(source: str, target: str, protocol: Protocol, number: int) -> Attempt:
@@ -122,7 +123,7 @@ class ConnectionCheck:
         return msgspec.structs.replace(back, reason=reason)
 
     def arrive(self, port: Port, attempt: Attempt) -> Arrival:
-        """Judge the first packet from an outside client, which is in no security group, at the receiver."""
+        """Judge the first packet from an outside client at the receiver."""
         judgement = self._judge(port, Direction.INGRESS, attempt, is_outside=True)
         reason = self._unready.get(port.id) or self.denied(judgement)
         return Arrival(port, judgement, reason or self._unanswered(port, Direction.INGRESS, attempt))
@@ -188,6 +189,16 @@ class ConnectionCheck:
         """The network itself, and those that its packets reach by routers."""
         return self._topology.joined(network)
 
+    def home_in_vrf(self, network: str, address: str) -> str | None:
+        """Return the other network of a network's VRF that an address means there."""
+        networks = self._stored.networks
+        if network not in networks or (vrf := networks[network].vrf) is None:
+            return None
+        near = self.joined(network)
+        around = near.union(id for id, each in networks.items() if each.vrf == vrf)
+        subnets = (each for each in self._stored.subnets.values() if each.network in around)
+        return home_in_vrf(address, subnets, near)
+
     def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, PacketPath]:
         """Return the path of a packet by routing alone, without policy."""
         is_neighbour = (sender.network, target) in self._holders
@@ -206,6 +217,10 @@ class ConnectionCheck:
             return hop, PacketPath(hops=((sender.network, hop.machine),))
         if hop.machine and is_neighbour:
             return hop, PacketPath(hops=((sender.network, target),))
+        if hop.machine and (home := self.home_in_vrf(sender.network, target)) is not None:
+            if (home, target) in self._holders:
+                note = f"via {hop.machine}, a router on the physical network that Plait does not know"
+                return msgspec.structs.replace(hop, note=note), PacketPath(hops=((home, target),))
         if hop.machine:
             beyond = (
                 f"{target} is behind {hop.machine}, a router on the physical network that Plait does not know"
@@ -337,6 +352,7 @@ class ConnectionCheck:
         """`direction` is that of the first packet, and so is `attempt`, also where the answer is judged.
 
         The other side has the groups of `peer`, and unless it `is_outside` those of its address's holders.
+        Holders in the port's VRF always count.
         """
         groups, rules = self._policy(port)
         if is_answer and not all(group.stateful for group in groups):
@@ -344,7 +360,8 @@ class ConnectionCheck:
             attempt = attempt.answer
         other = attempt.other(direction)
         members = set(() if peer is None else peer.groups)
-        for network in () if is_outside else self._topology.joined(port.network):
+        near = () if is_outside else self._topology.joined(port.network)
+        for network in filter(None, (*near, self.home_in_vrf(port.network, other))):
             for holder in self._holders.get((network, other), ()):
                 if holder.id not in self._unready:
                     members.update(holder.groups)

@@ -300,6 +300,8 @@ class _IngressCheck:
         """An endpoint, at its own host. `at`: its own address, if it is a next hop to `inside`."""
         stored, entering = self._stored, self._entering
         await self._records.at([port])
+        if (home := ConnectionCheck(stored, {}).home_in_vrf(port.network, entering.client)) is not None:
+            await self._records.holders(home, entering.client)
         await self._records.outside()
         entering.port, entering.host = port, entering.host or port.host or ""
         if (":" in entering.client) != (":" in inside):

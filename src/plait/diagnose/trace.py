@@ -34,6 +34,8 @@ from plait.diagnose.tracing import (
 )
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
+from plait.flows.connection import ANSWER, FIRST, State
+from plait.flows.packet import Packet
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
@@ -109,6 +111,7 @@ class _FromInside(Tracing):
         self._source = source
         self._target, self._service, self._address = resolved.port, resolved.service, resolved.address
         self._is_ours_outside = is_ours_outside
+        self._is_across_vrf = False
         verdict = TraceVerdict(
             stored=stored, source=source, target=self._target, address=self._address, service=self._service
         )
@@ -150,6 +153,9 @@ class _FromInside(Tracing):
         self._note_route(hop, way)
         if hop.is_port:
             self._target = next(iter(self._check.holders(way.hops)), None)
+        elif hop.machine and self._target is not None:
+            self._is_across_vrf = way.hops == ((self._target.network, self._address),) and self._is_elsewhere()
+            self._is_tracked |= self._is_across_vrf
         mac = self._ask(self._source, own, hop, self._address)
         if mac is None:
             return self._unanswered(hop)
@@ -215,6 +221,10 @@ class _FromInside(Tracing):
         )
         if any(leg.member_port for leg in path.legs):
             self.note("functions are assumed to forward it; a hash decides which of their members does")
+        if self._target is not None and self._is_across_vrf and path.departures:
+            if why := self._not_ready(self._target):
+                return why
+            path = self._across_vrf(path, self._target, FIRST)
         if path.departures or path.handed_over:
             self._verdict.is_delivered = True
             return ""
@@ -229,6 +239,14 @@ class _FromInside(Tracing):
             return why
         self._verdict.way_out = self._remedy(own)
         return self._loss()
+
+    def _across_vrf(self, sent: Path, receiver: Port, state: State) -> Path:
+        """Send a packet that has left to a port in another network of the VRF, as the router outside does."""
+        packet, host = sent.departures[0].packet, receiver.host or ""
+        macs = {"eth_src": mac_number(MAC_OUTSIDE), "eth_dst": mac_number(receiver.mac)}
+        segment = self._site(host).segment_of(self._stored.networks[receiver.network])
+        what = f"{address_of(packet, 'src')} to {address_of(packet, 'dst')}, from the router outside"
+        return self._send_in(host, segment, what, Packet({**packet.fields, **macs}, packet.size_bytes), state)
 
     def _remedy(self, own: str) -> str:
         """Return the remedy for the packet that was dropped."""
@@ -260,6 +278,8 @@ class _FromInside(Tracing):
             return self._answer_from_outside(sent.path.departures[0])
         if self._is_tracked:
             path = self._answer_received(sent.path)
+            if self._is_across_vrf and not isinstance(path, str) and path.departures:
+                path = self._across_vrf(path, self._source, ANSWER)
             return path if isinstance(path, str) else self._came_back(path)
         answerer = self._target
         if answerer is None or self._address not in self._stored.ips_of(answerer):

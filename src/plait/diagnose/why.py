@@ -334,6 +334,8 @@ async def _entering_again(records: QuestionRecords, answer: WhyVerdict) -> WhyVe
         and _shares_group(there.sender, entering, stored)
     ):
         notes += ("it comes in from outside, where its sender is a member of no security group",)
+        if not leaving.router and entering.port is not None and entering.port.network != there.sender.network:
+            notes += ("members count between physical networks with the same --vrf, unless subnets overlap",)
     return replace(answer, entering=entering, reason=entering.reason, notes=notes)
 
 

@@ -83,6 +83,16 @@ class NetworkFields:
         ),
         follows=("physical",),
     )
+    vrf: str | None = option(
+        None,
+        "Name shared by physical networks that external routers join.",
+        table.name,
+        Flag(
+            "--vrf NAME",
+            "A name shared by physical networks that external routers join.",
+            clear=("--no-vrf", "Leave the VRF."),
+        ),
+    )
     internal: bool = option(
         False,
         "Whether the network has no egress.",
@@ -120,6 +130,7 @@ class NetworkRow(TypedDict):
     vlan: int | None
     segments: list[str]
     other_segments: list[str]
+    vrf: str | None
     internal: bool
     reach: str
     qos: QosRow | None

@@ -138,7 +138,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
-    can't cross the underlay as they are (`features/direct/flows.py`).
+    can't cross the underlay as they are (`features/direct/flows.py`). `vrf`: see `vrfs.py`.
     """
 
     kind: ClassVar[str] = "network"
@@ -159,6 +159,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     enabled: bool = True
     is_direct: bool = False
     reach: ReachMode = ReachMode.ALL
+    vrf: str | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -179,6 +180,10 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
             if self.physical is None:
                 raise Invalid(f"VLAN {self.vlan} is on no physical network: name one (--physical)")
             check_vlan(self.vlan)
+        if self.vrf is not None:
+            checks.name(self.vrf, "VRF")
+            if self.physical is None:
+                raise Invalid(f"VRF {self.vrf!r} is for physical networks: join this one by a router")
         if self.other_segments:
             self._check_segments()
         checks.in_range(self.vni, 1, MAX_VNI, "VNI", ", or leave it out")
@@ -207,8 +212,11 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     def needs_schema(self) -> int:
         """An agent that does not know VLAN tags would send the network's packets untagged.
 
-        An agent that knows only one segment would leave the claims of the others behind.
+        An agent that knows only one segment would leave the claims of the others behind, and one that does
+        not know VRFs would not count the members of groups there.
         """
+        if self.vrf is not None:
+            return 5
         return 3 if self.other_segments else 1 if self.vlan is None else 2
 
     def _check_segments(self) -> None:

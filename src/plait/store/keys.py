@@ -152,6 +152,9 @@ external = KeyPattern[str, str]("external/{physical}/{network}")
 """The name of an external network, for hosts with an uplink to `physical`."""
 EXTERNAL = external.prefix()
 
+vrf = KeyPattern[str, str]("vrf/{vrf}/{network}")
+"""The physical networks of a VRF. The value is the network's name."""
+
 floating = KeyPattern[str]("floating/{id}")
 """A floating IP."""
 FLOATING = floating.prefix()

@@ -189,6 +189,7 @@ _CORE = (
     RecordKind(keys.publication_on_network.pattern, COPY | BUNDLED, Publication,
                view_id="{id}", view_set="publications"),
     RecordKind(keys.external.pattern, COPY | BUNDLED),
+    RecordKind(keys.vrf.pattern, COPY | BUNDLED),
     RecordKind(keys.gateway_host.pattern, COPY | BUNDLED),
 
     # -- Claims and indexes

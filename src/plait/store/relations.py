@@ -50,8 +50,10 @@ def _subnets_in(network: str, addresses: tuple[FixedAddress, ...]) -> Iterator[s
 
 
 def of_network(network: Network) -> Derived:
-    """Its VNI; of an external network also its places on physical ones."""
+    """Its VNI; of an external network also its places on physical ones, and in its VRF."""
     yield keys.vni(network.vni), network.id
+    if network.vrf is not None:
+        yield keys.vrf(network.vrf, network.id), network.name
     for physical, vlan in map(place_of, network.segments):
         yield keys.external(physical, network.id), network.name
         if vlan is not None:

@@ -1,6 +1,7 @@
 """The loader of views: which prefixes of the store a host needs, and how their records enter its view.
 
     network              net/<n>/                networks of own ports, and all that routers join with them
+    VRF                  vrf/<v>/                the networks that share a VRF with those of own ports
     router               router/<r>/             routers on these networks (`model/view/needs.py`)
     service              service/<s>/            services in these networks, and those published at this host
     group                group/<g>/              security groups of own ports
@@ -20,6 +21,8 @@ Rule 3: an empty snapshot counts as read, so nothing waits for an object that do
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import ClassVar, TypeVar
+
+from msgspec.structs import replace
 
 from plait import features
 from plait.model.checks import Invalid
@@ -222,6 +225,22 @@ def _place(place: str, value: bytes) -> RouterAddress:
         return RouterAddress(router, None)
 
 
+class VrfSource(Source):
+    """An index of the networks of a VRF."""
+
+    kind = "VRF"
+    prefix_of = keys.vrf.prefix
+
+    @staticmethod
+    def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
+        return _own_vrfs(loader.view)
+
+
+def _own_vrfs(view: View) -> list[str]:
+    own = view.sets("ports of network")
+    return [name for name in view.sets("vrf") if any(id in own for id in view.members("vrf", name))]
+
+
 class RouterSource(Source):
     """A router with its interfaces, and its peerings with other routers."""
 
@@ -307,6 +326,7 @@ class GatewaysSource(UplinkSource):
 
 _CORE: tuple[type[Source], ...] = (
     NetworkSource,
+    VrfSource,
     RouterSource,
     ServiceSource,
     GroupSource,
@@ -367,13 +387,22 @@ class ViewLoader:
     def needs(self, external: Iterable[str]) -> Needs:
         """Return the needed networks, routers and services; `external`: the host's external networks."""
         gateways = self.get(GatewaysSource, self.view.host)
-        return needs(
+        needed = needs(
             self.view,
             self.places,
             lambda network: self.on_network(network, "service/", "services"),
             external,
             () if gateways is None else gateways.routers(),
         )
+        return self.with_vrfs(needed)
+
+    def with_vrfs(self, needed: Needs) -> Needs:
+        """Add the networks of own ports' VRFs; until a VRF is read, those in the view."""
+        more: set[str] = set()
+        for name in _own_vrfs(self.view):
+            source = self.get(VrfSource, name)
+            more.update(source.index() if source and source.is_read else self.view.members("vrf", name))
+        return replace(needed, joined=needed.joined | more, networks=needed.networks | more)
 
     def wanted(self, needed: Needs, kinds: Iterable[type[Source]] | None = None) -> set[SourceId]:
         """Return the sources, of all kinds or of these, that the view or a waiting record needs."""

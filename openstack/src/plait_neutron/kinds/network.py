@@ -8,6 +8,7 @@ from neutron.db.qos.models import QosNetworkPolicyBinding
 from neutron_lib import constants
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
+from oslo_config import cfg
 
 from plait.intent import Intent
 from plait.intent.networks.qos import QosTarget
@@ -32,6 +33,9 @@ NOT_ROUTED = (
     "a router can't be attached to a subnet of one segment alone, because routers are on every host: use the "
     "routers of the physical network"
 )
+
+VRF = "openstack"
+"""The VRF of all provider networks, because Neutron does not know which of them the routers outside join."""
 
 _CHOSEN_VNI = 1
 """A placeholder for the VNI of a provider network, which Plait allocates."""
@@ -86,6 +90,7 @@ class NetworkKind(LimitedKind[Network]):
                 segment_of(each["provider:physical_network"], each["provider:segmentation_id"])
                 for each in others
             ),
+            vrf=VRF if _is_providers(row, kind) else None,
             mtu_bytes=row["mtu"],
             qos=row.get("limits"),
             enabled=row["admin_state_up"],
@@ -108,6 +113,7 @@ class NetworkKind(LimitedKind[Network]):
                 physical=spec.physical,
                 vlan=spec.vlan,
                 other_segments=spec.other_segments,
+                vrf=spec.vrf,
                 title=spec.title,
             )
 
@@ -119,6 +125,9 @@ class NetworkKind(LimitedKind[Network]):
         if before.vni != after.vni or bool(before.segments) != bool(after.segments):
             await self.remove(plait, id)  # `settle` creates it again.
             return
+        if before.vrf != after.vrf:
+            with parts.one():
+                await plait.networks.set(id, vrf=after.vrf)
         if settings := changes(before, after, ("transport", "mtu_bytes", "title", "segments")):
             with parts.one():
                 await plait.networks.set(id, **settings)
@@ -130,3 +139,9 @@ class NetworkKind(LimitedKind[Network]):
     async def remove(self, plait: Intent, id: str) -> None:
         """Delete the network with its ports and subnets, which Neutron has deleted too."""
         await plait.networks.delete(id, cascade=True)
+
+
+def _is_providers(row: Row, kind: str) -> bool:
+    """Whether a network is on a physical one, and can't be a project's private VLAN."""
+    is_public = row.get("shared") or row.get("router:external")
+    return kind in PHYSICAL and bool(is_public or kind not in cfg.CONF.ml2.project_network_types)

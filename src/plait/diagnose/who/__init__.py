@@ -11,7 +11,7 @@ from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
 from plait.intent.errors import counted
 from plait.intent.lookup import names
-from plait.intent.lookup.reading import ViewReader
+from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
 from plait.model.entities import Port
@@ -60,10 +60,11 @@ async def _read(store: Store, port: Port) -> tuple[Stored, list[Port]]:
     reading = ViewReader(store)
     await reading.hosts()
     await reading.endpoint(port)
-    joined = {port.network, *await reading.surroundings([port])}
+    joined = {port.network, *await reading.surroundings([port], WITH_VRFS)}
     await reading.endpoints(joined)
     ports = list(reading.stored.ports.values())
     # A sender's rules count members in all networks that are joined with the sender's.
-    await reading.endpoints(await reading.surroundings({each.network: each for each in ports}.values()))
+    senders = {each.network: each for each in ports}.values()
+    await reading.endpoints(await reading.surroundings(senders, WITH_VRFS))
     await reading.groups({group for each in ports for group in each.groups})
     return reading.stored, [each for each in ports if each.id != port.id]

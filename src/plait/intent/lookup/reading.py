@@ -36,12 +36,15 @@ from plait.store.view_loader import (
     ServiceSource,
     Source,
     ViewLoader,
+    VrfSource,
     flow_sources,
 )
 
 _AT_ONCE = 32
 """The number of concurrent reads."""
 _ROUTING = (NetworkSource, RouterSource)
+WITH_VRFS = (*_ROUTING, VrfSource)
+"""For `surroundings`: also the networks that routers outside join."""
 
 
 class ViewReader:
@@ -128,6 +131,7 @@ class ViewReader:
         loader = self._loader
         while True:
             needed = host_needs(loader) if loader.view.host else routing_needs(loader.view, loader.places)
+            needed = loader.with_vrfs(needed) if VrfSource in kinds else needed
             if not (sources := loader.open(loader.wanted(needed, kinds))):
                 await self._names()
                 return needed

@@ -66,6 +66,7 @@ class Networks(NamedObjects[Network]):
         other_segments: tuple[str, ...] = (),
         is_internal: bool = False,
         reach: ReachMode = ReachMode.ALL,
+        vrf: str | None = None,
         title: str = "",
     ) -> Network:
         """A new network, with subnets of these prefixes, each with its first address as the gateway.
@@ -97,6 +98,7 @@ class Networks(NamedObjects[Network]):
                 other_segments=other_segments,
                 is_internal=is_internal,
                 reach=reach,
+                vrf=vrf,
                 title=title,
                 **carried,
             )
@@ -126,6 +128,7 @@ class Networks(NamedObjects[Network]):
         export_targets: tuple[str, ...] | UnsetType = UNSET,
         is_internal: bool | UnsetType = UNSET,
         reach: ReachMode | UnsetType = UNSET,
+        vrf: str | UnsetType | None = UNSET,
         enabled: bool | UnsetType = UNSET,
         title: str | UnsetType = UNSET,
         segments: tuple[str, ...] | UnsetType = UNSET,
@@ -141,6 +144,7 @@ class Networks(NamedObjects[Network]):
             "export_targets": export_targets,
             "is_internal": is_internal,
             "reach": reach,
+            "vrf": vrf,
             "enabled": enabled,
             "title": title,
         }

@@ -128,6 +128,8 @@ def _of_network(network: Network) -> Iterator[Key]:
         yield Key("limited", "network")
     if network.reach is not ReachMode.ALL:
         yield Key("reach", network.reach)
+    if network.vrf is not None:
+        yield Key("vrf", network.vrf)
 
 
 def _of_asking(asking: OnDemandNetwork) -> Iterator[Key]:

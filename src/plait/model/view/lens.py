@@ -300,7 +300,16 @@ class Lens:
         labels = cast("tuple[str, ...] | None", self._view.derived(Key("scopes", network))) or ()
         return tuple(vni for label in labels if (vni := self._vni(label)) is not None)
 
+    def vrf(self, name: str) -> tuple[Network, ...]:
+        """The networks of a VRF, sorted by id."""
+        return self._sorted(Network, Key("vrf", name))
+
     # -- policy
+
+    def is_filtered(self, network: str) -> bool:
+        """Whether a network has a filtered port on this host."""
+        self.reads.add(Key("is filtered", network))
+        return bool(self._view.members("filtered", network))
 
     def group(self, id: str) -> Group | None:
         """A security group that some port of this host is in."""

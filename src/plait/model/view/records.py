@@ -96,6 +96,7 @@ _CoreKey = Literal[
     "subscribers",
     "twins",
     "uses",
+    "vrf",
     # Facts that the view derives from them: see `view.py`.
     "asks",
     "direct link",

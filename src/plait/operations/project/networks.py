@@ -54,7 +54,7 @@ NETWORKS = Collection(network, Network, lambda intent: intent.networks, _rows, N
     metavar="PREFIX",
     help="Also create a subnet with this prefix; repeatable.",
 )
-@create_flags(NetworkFields, "transport mtu vni physical vlan segment internal reach")
+@create_flags(NetworkFields, "transport mtu vni physical vlan segment vrf internal reach")
 async def create(
     context: Context, name: str, subnets: tuple[str, ...], settings: Settings
 ) -> Result[NetworkRow]:
@@ -114,7 +114,7 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @replaces_lists(_lists)
 @network.operation("set", "plait network set web --mtu 1400 --title 'Web tier'")
 @NETWORKS.argument
-@set_flags(NetworkFields, "mtu transport import-target export-target segment internal reach enabled")
+@set_flags(NetworkFields, "mtu transport import-target export-target segment vrf internal reach enabled")
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
     return await NETWORKS.named(context, await context.intent.networks.set(network, **settings))
