@@ -17,10 +17,9 @@ _DIRECTION = {"type:values": constants.VALID_DIRECTIONS}
 _RULES = {
     qos.RULE_TYPE_BANDWIDTH_LIMIT: {qos.MAX_KBPS: _RATE, qos.MAX_BURST: _BURST, qos.DIRECTION: _DIRECTION},
     qos.RULE_TYPE_DSCP_MARKING: {qos.DSCP_MARK: {"type:values": constants.VALID_DSCP_MARKS}},
-    # Placement enforces it: Nova schedules no instance on a host with less bandwidth.
-    qos.RULE_TYPE_MINIMUM_BANDWIDTH: {qos.MIN_KBPS: _BURST, qos.DIRECTION: _DIRECTION},
 }
-"""Neutron refuses all others, such as packet rate limits."""
+"""Neutron refuses all others. With a minimum bandwidth Nova would find no host, because none reports its
+bandwidth to placement."""
 
 
 class PlaitQosDriver(base.DriverBase):
