@@ -18,3 +18,15 @@ class TestSwitching(Followed):
         assert self.do(self.plait.networks.get(self.inside)).vrf is None
         cfg.CONF.set_override("project_network_types", ["vlan"], group="ml2")
         assert (vrf_of_new(), vrf_of_new(shared=True)) == (None, VRF)
+
+    def test_ports_have_unknown_addresses_without_port_security_or_with_a_prefix_pair(self) -> None:
+        ports = [
+            self.machine(pairs=["10.0.0.50"]),
+            self.machine(pairs=["10.0.0.192/28"]),
+            self.machine(port_security_enabled=False),
+        ]
+        assert self.agree() == []
+        assert [self.in_plait(each).has_unknown_addresses for each in ports] == [False, True, True]
+        self.cloud.update("port", ports[1], allowed_address_pairs=[])
+        assert self.agree() == []
+        assert not self.in_plait(ports[1]).has_unknown_addresses

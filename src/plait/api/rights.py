@@ -79,7 +79,9 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
         case Port() if edit.sets("device") or (edit.sets("host") and thing.parent is None):
             yield "put a port on a host or a device"
         case Port() if thing.network in external and edit.after is not None:
-            if edit.sets("address_pairs") or (edit.changes("security") and not thing.security):
+            is_opened = edit.changes("security") and not thing.security
+            is_opened |= edit.changes("has_unknown_addresses") and thing.has_unknown_addresses
+            if edit.sets("address_pairs") or is_opened:
                 yield "let a port send from other addresses on a physical network"
     for each in features.API:
         yield from each.privileges(edit)

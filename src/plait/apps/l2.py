@@ -1,5 +1,7 @@
 """The place of each MAC: a port of this host, or a tunnel. The table drops packets to unknown MACs.
 
+Only ports that ask for those get them (`flooding.py`).
+
 An endpoint may have several MACs: its port's, and those of machines behind a bridge in it.
 """
 

@@ -36,7 +36,7 @@ a bucket by the datapath's hash. This one has a single bucket. It works once for
 known from then on. `ofproto/trace` does not follow the copy.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from plait import features
@@ -50,6 +50,7 @@ from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, OVERSIZE, ROUTER
 from plait.model.addresses import is_routable_group
 from plait.model.entities import Network
+from plait.model.flooding import RESERVED
 from plait.model.qos import TrafficDirection
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
@@ -99,7 +100,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     for address, members in lens.subscribers(id):
         number = lens.group_number(id, address)
-        if number is None:
+        if number is None or address in RESERVED:
             continue
         destination = {**NETWORK.is_(network.vni), **prefix_match(address, "dst")}
         at_once, parts = in_parts(copies_to(lens, network, members), destination, 100)
@@ -124,9 +125,15 @@ def in_parts(
     ]
 
 
-def copies_to(lens: Lens, network: Network, members: Iterable[str]) -> Iterator[PacketCopy]:
+def copies_to(
+    lens: Lens,
+    network: Network,
+    members: Iterable[str],
+    *,
+    delivered: Callable[[Lens, ResolvedEndpoint, int, PortFilter], PacketCopy] | None = None,
+) -> Iterator[PacketCopy]:
     """One for each subscriber of this host, then one for each other host that has some; on a physical network
-    one for the wire."""
+    one for the wire. `delivered` replaces `_delivered`."""
     here: dict[int, PacketCopy] = {}
     there: set[str] = set()
     for member in members:
@@ -135,7 +142,7 @@ def copies_to(lens: Lens, network: Network, members: Iterable[str]) -> Iterator[
             continue
         if endpoint.ofport is not None:
             if (filter := filter_of(lens, endpoint)) is not None:
-                here[endpoint.ofport] = _delivered(lens, endpoint, endpoint.ofport, filter)
+                here[endpoint.ofport] = (delivered or _delivered)(lens, endpoint, endpoint.ofport, filter)
         elif endpoint.host is not None and (host := lens.host(endpoint.host)) is not None:
             there.add(host.vtep)
     yield from (copy for _, copy in sorted(here.items()))

@@ -22,7 +22,7 @@ from collections.abc import Iterator
 
 from plait import features
 from plait.apps import qos
-from plait.apps.assignment import DHCPV6
+from plait.apps.assignment import DHCPV6, DISCOVERY_BYTES
 from plait.apps.tracking import filter_of
 from plait.flows.address_numbers import (
     ALL_NODES,
@@ -47,6 +47,7 @@ from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
 from plait.flows.trunk import TAGGED, trunk_end
 from plait.flows.zones import nat_zone
+from plait.model.flooding import REQUESTS
 from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -83,6 +84,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if not endpoint.security:
         yield flow(Table.PORT_SECURITY, 300, match(in_port=port), _TO_RESOLVE)
         yield from _note_senders(endpoint, port)
+        if REQUESTS in endpoint.multicast:
+            advertised = instructions(_shown(port, DISCOVERY_BYTES), _TO_RESOLVE)
+            yield flow(Table.PORT_SECURITY, 310, match(in_port=port, **ADVERTISEMENT), advertised)
         return
     mac = mac_number(endpoint.mac)
     speaks_v4 = speaks_v6 = False
@@ -103,6 +107,8 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _admit_pair(port, mac_number(pair_mac), prefix, on_wire=network.physical is not None)
         if pair_mac != endpoint.mac and prefix.partition("/")[0] not in endpoint.ips:
             yield from _note_sender(port, mac_number(pair_mac), prefix)
+        if REQUESTS in endpoint.multicast:
+            yield from _note_prefix(port, mac_number(pair_mac), prefix, on_wire=network.physical is not None)
     yield from _admit_pairs_of_v6(endpoint, port)
     yield refused(port)
     if not speaks_v6 and all(":" not in prefix for prefix, _ in endpoint.pairs):
@@ -180,6 +186,20 @@ def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
     yield flow(Table.PORT_SECURITY, 95, asked, _noted(port))
 
 
+def _note_prefix(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[Flow]:
+    """ARP and advertisements for addresses of a wide pair: the agent decides whether the port has them."""
+    network = ipaddress.ip_network(prefix)
+    if network.num_addresses == 1:
+        return
+    addresses = int(network.network_address), int(network.netmask)
+    if network.version == 4:
+        sent = match(in_port=port, eth_src=mac, **ARP, arp_spa=addresses, arp_sha=mac)
+        yield flow(Table.PORT_SECURITY, 91, sent, _shown(port) if on_wire else _noted(port))
+    else:
+        advertised = match(in_port=port, eth_src=mac, **ADVERTISEMENT, nd_target=addresses)
+        yield flow(Table.PORT_SECURITY, 205, advertised, _shown(port, DISCOVERY_BYTES))
+
+
 def _note_senders(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Without port security: all questions, but those from addresses that are known."""
     for question in (ARP, ANY_SOLICITATION):
@@ -195,7 +215,11 @@ def _note_senders(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
 
 def _noted(port: int) -> bytes:
     """Packets that go on, and are shown to the agent."""
-    return instructions(apply(punt(Punt.NEW_SENDER, _SHOWN_BYTES, meter=meter_of_asker(port))), _TO_RESOLVE)
+    return instructions(_shown(port), _TO_RESOLVE)
+
+
+def _shown(port: int, size_bytes: int = _SHOWN_BYTES) -> bytes:
+    return apply(punt(Punt.NEW_SENDER, size_bytes, meter=meter_of_asker(port)))
 
 
 def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:

@@ -19,7 +19,8 @@ from plait.flows.flow import Flow, flow, flow_key
 from plait.flows.matches import REQUEST, SOLICITATION, request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6
+from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6, POLICY
+from plait.model.flooding import FRAMES
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match, match_by
@@ -57,6 +58,10 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         if (number := link_local_number(mac)) not in known:
             answer = apply(set_field("eth_dst", mac)) + _TO_ANSWER
             yield from _resolve_v6(network.vni, number, mac, answer, here=here)
+    for address in dict.fromkeys(endpoint.ips) if FRAMES in endpoint.multicast else ():
+        # On a plain switch any machine may have the address by now: let it answer those who can receive ARP.
+        unfiltered = match(**NETWORK.is_(network.vni), **POLICY.is_(0), **request_for(address))
+        yield flow(Table.RESOLVE, 112, unfiltered, _TO_L2)
 
 
 def _resolve_v4(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:

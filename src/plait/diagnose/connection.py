@@ -217,10 +217,10 @@ class ConnectionCheck:
             return hop, PacketPath(hops=((sender.network, hop.machine),))
         if hop.machine and is_neighbour:
             return hop, PacketPath(hops=((sender.network, target),))
-        if hop.machine and (home := self.home_in_vrf(sender.network, target)) is not None:
-            if (home, target) in self._holders:
-                note = f"via {hop.machine}, a router on the physical network that Plait does not know"
-                return msgspec.structs.replace(hop, note=note), PacketPath(hops=((home, target),))
+        home = self.home_in_vrf(sender.network, target) if hop.machine else None
+        if home is not None and (home, target) in self._holders:
+            note = f"via {hop.machine}, a router on the physical network that Plait does not know"
+            return msgspec.structs.replace(hop, note=note), PacketPath(hops=((home, target),))
         if hop.machine:
             beyond = (
                 f"{target} is behind {hop.machine}, a router on the physical network that Plait does not know"

@@ -18,7 +18,7 @@ from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Entity, Health, LiveHost, Port, Subnet
 from plait.model.topology import span
-from plait.model.view.autoconfiguration import is_autonomous
+from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import PeerStates, RemotePrefix
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
@@ -187,9 +187,9 @@ class QuestionRecords:
             self.reading.stranger(each.endpoint, each.host)
 
     async def _that_made(self, network: str, addresses: Iterable[str]) -> set[str]:
-        """Return the ids of ports whose endpoints generated one of the addresses; only hosts record that."""
+        """Return the ids of ports whose endpoints chose one of the addresses; only hosts record that."""
         subnets = [each for each in self.stored.subnets.values() if each.network == network]
-        asked = {each for each in addresses if is_autonomous(subnets, each)}
+        asked = {each for each in addresses if is_link_local(each) or _is_in(subnets, each)}
         if not asked:
             return set()
         endpoints = readable(Endpoint, (await self.store.snapshot(keys.reach.prefix(network))).items)
@@ -220,3 +220,7 @@ class QuestionRecords:
             for pair in msgspec.json.decode(item.value, type=tuple[AddressPair, ...])
             if pair.address in asked
         }
+
+
+def _is_in(subnets: Iterable[Subnet], address: str) -> bool:
+    return any(span(each.prefix).covers(span(address)) for each in subnets)

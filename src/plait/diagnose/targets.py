@@ -27,6 +27,7 @@ from plait.model import domains as outside_names
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
+from plait.model.flooding import is_switch_port
 from plait.model.host_uplink import version_of
 from plait.model.policy import Protocol
 from plait.model.services import Service
@@ -105,6 +106,11 @@ def no_common_version(sender: Port, target: Port | Service | None) -> str:
         return f"port {sender.name!r} has no address of that IP version: give it one"
     if isinstance(target, Service):
         return f"port {sender.name!r} and service {target.name!r} have no addresses of the same IP version"
+    if is_switch_port(sender) and is_switch_port(target):
+        return (
+            f"Plait knows no addresses of one IP version of ports {sender.name!r} and {target.name!r}: name "
+            "them to 'plait why' with --from-address and --to-address"
+        )
     return f"ports {sender.name!r} and {target.name!r} have no addresses of the same IP version"
 
 

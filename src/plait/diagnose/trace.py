@@ -38,7 +38,8 @@ from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
-from plait.model.entities import Network, Port
+from plait.model.entities import Network, Port, Subnet
+from plait.model.topology import span
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
 from plait.store.api import Store
@@ -81,6 +82,9 @@ async def trace(
     elif own is not None:
         holders = await records.between(sender, own, address)
         resolved = replace(resolved, port=resolved.port or next(iter(holders), None))
+        is_unknown = not holders and any(each.network == sender.network for each in _around(records, address))
+        if is_unknown or any(each.has_unknown_addresses for each in records.stored.ports.values()):
+            await records.subscribers(sender)  # Requests may be flooded.
     await records.outside()
     is_ours = await records.is_ours_outside(address) if address else False
     if is_ours and own is not None:
@@ -92,6 +96,10 @@ async def trace(
     for feature in features.DIAGNOSIS:
         tracing.note(*await feature.trace_notes(store, sender, resolved.port))
     return verdict
+
+
+def _around(records: QuestionRecords, address: str) -> list[Subnet]:
+    return [each for each in records.stored.subnets.values() if span(each.prefix).covers(span(address))]
 
 
 class _FromInside(Tracing):
@@ -154,7 +162,9 @@ class _FromInside(Tracing):
         if hop.is_port:
             self._target = next(iter(self._check.holders(way.hops)), None)
         elif hop.machine and self._target is not None:
-            self._is_across_vrf = way.hops == ((self._target.network, self._address),) and self._is_elsewhere()
+            self._is_across_vrf = (
+                way.hops == ((self._target.network, self._address),) and self._is_elsewhere()
+            )
             self._is_tracked |= self._is_across_vrf
         mac = self._ask(self._source, own, hop, self._address)
         if mac is None:
@@ -205,6 +215,9 @@ class _FromInside(Tracing):
             return f"no host answers for the gateway {hop.gateway.address}: {self._last.path.losses[0]}"
         if self._target is not None:
             return self._not_ready(self._target) or str(self._last.path.losses[0])
+        if arrivals := self._last.path.arrivals:
+            flooded = ", ".join(repr(self._stored.name_of("station", each.port)) for each in arrivals[:3])
+            self.note(f"the request is flooded to ports with unknown addresses, which may answer: {flooded}")
         return self._no_holder(hop.machine)
 
     def _no_holder(self, address: str = "") -> str:

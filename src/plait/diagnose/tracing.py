@@ -306,8 +306,14 @@ class Tracing:
         """The MAC that an endpoint learns of its first hop, if any."""
         asked = (hop.machine or address) if hop.gateway is None else hop.gateway.address
         path = self._send_from(asker, question_text(asked), packets.request(asker.mac, own, asked))
+        for holder in self._check.holders([(asker.network, asked)]):
+            if any(each.port == holder.id for each in path.arrivals):  # The request was flooded.
+                return mac_number(dict(self._macs_of(holder)).get(asked, holder.mac))
         # A machine that Plait does not know may answer, and any MAC will do for it.
         return mac_number(MAC_OUTSIDE) if path.departures else answered_mac(path)
+
+    def _macs_of(self, port: Port) -> list[tuple[str, str]]:
+        return [pair for each in self._stored.claims if each.port == port.id for pair in each.macs]
 
     def _answer_received(self, sent: Path) -> Path | str:
         """As `_send_answer`, for the endpoint that a packet has reached, with the addresses that it saw."""

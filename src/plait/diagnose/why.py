@@ -24,6 +24,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
 from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.flooding import is_switch_port
 from plait.model.policy import Group, Protocol
 from plait.model.services import Service
 from plait.model.verdict import Attempt, name_refused_by
@@ -139,6 +140,9 @@ async def why(
             return await _to_service(records, sender, resolved, resolved.service, question)
         if resolved.port is not None:
             await records.at([resolved.port])
+        for port, address in ((sender, question.from_address), (resolved.port, question.to_address)):
+            if port is not None and address is not None and is_switch_port(port):
+                records.stored.assume(port, str(spelling.address(address)))
         attempt = _attempt(records.stored, sender, resolved, question)
         if attempt is not None:
             await records.between(sender, attempt.source, attempt.target)

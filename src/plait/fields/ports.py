@@ -125,6 +125,15 @@ class PortFields:
         ),
         stored="security",
     )
+    unknown_addresses: bool = option(
+        False,
+        "Whether it receives for addresses that Plait does not know.",
+        Flag(
+            "--unknown-addresses/--no-unknown-addresses",
+            "Also receive for addresses within prefix pairs, or for any without port security.",
+        ),
+        stored="has_unknown_addresses",
+    )
     address_pairs: tuple[str, ...] = option(
         (),
         "PREFIX[,MAC] that it may send from, too.",
@@ -214,6 +223,7 @@ class PortRow(TypedDict):
     took_ms: float | None
     sequence: int
     port_security: bool
+    unknown_addresses: bool
     enabled: bool
     multicast: list[str]
     groups: list[str]

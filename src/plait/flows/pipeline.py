@@ -54,6 +54,7 @@ own DNS server pass DNS_ANSWER there (`apps/host_services.py`).
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.
+RESOLVE sends ARP and ND on to L2 where ports have unknown addresses (`apps/flooding.py`).
 L2 sends packets of a service chain to CHAIN, and on to a function's port. They return as new packets, which
 PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
 In networks with the transport `direct`, DIRECT_SENDER and DIRECT come before TRANSPORT, and DIRECT_FROM to
@@ -248,7 +249,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "does the endpoint send as itself?",
         f"in_port eth_src eth_dst arp_op arp_sha arp_spa arp_tpa udp_src udp_dst"
         f" icmpv4_type icmpv6_type nd_target {_ADDRESSES} {_IP_FIELDS}",
-        (Table.CHAIN_END, Table.RESOLVE, Table.ENTER, Table.CHAIN),
+        (Table.CHAIN_END, Table.RESOLVE, Table.ENTER, Table.L2, Table.CHAIN),
         "drop: not the port's own addresses",
     ),
     _declare(
@@ -282,9 +283,9 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.RESOLVE,
         "which endpoint has this address? ARP, ND, IGMP, MLD, DHCP and pings of the gateway stop here",
-        "reg0 reg2 in_port arp_op arp_spa arp_tpa arp_sha icmpv4_type icmpv6_type icmpv6_code nw_ttl"
+        "reg0 reg2 reg5 in_port arp_op arp_spa arp_tpa arp_sha icmpv4_type icmpv6_type icmpv6_code nw_ttl"
         f" nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
-        (Table.RESOLVE, Table.ANSWER, Table.SERVICE, Table.DELIVER, Table.LOCAL, Table.ASK),
+        (Table.RESOLVE, Table.ANSWER, Table.SERVICE, Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK),
         "on to SERVICE; but ARP, ND and router discovery without an answer end here",
     ),
     _declare(
@@ -483,7 +484,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.L2,
         "where does the destination MAC live?",
         f"ct_state conj_id reg0 reg2 reg5 reg9 in_port eth_src eth_dst {_ADDRESSES} ip_frag"
-        f" {_PORTS} {_IP_FIELDS}",
+        f" arp_op nw_ttl {_PORTS} {_IP_FIELDS}",
         (
             *(Table.L2, Table.COPIES, Table.CHAIN, Table.DIRECT_SENDER, Table.TRANSPORT, Table.ASK),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER),
@@ -493,7 +494,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.COPIES,
         "to which of a multicast group's many subscribers? A part of them at a time",
-        f"reg0 reg2 reg9 reg11 {_ADDRESSES} {_IP_FIELDS}",
+        f"reg0 reg2 reg9 reg11 arp_op icmpv6_type icmpv6_code nw_ttl {_ADDRESSES} {_IP_FIELDS}",
         (Table.TRANSPORT, Table.UNTRACKED, Table.INGRESS_RULES, Table.DELIVER),
         "drop: this part of the group's subscribers is gone",
     ),

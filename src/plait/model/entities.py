@@ -447,7 +447,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `workload`: the name of the port's container that outlasts the container: PROJECT/SERVICE of Compose, the
     service of a swarm, or else the container's own name. `labelled`: the ids of the groups that the
     container's labels and network ask for. `pod`: NAMESPACE/NAME/UID of the port's pod in Kubernetes, whose
-    controller sets the groups and then enables the port.
+    controller sets the groups and then enables the port. `has_unknown_addresses`: see `flooding.py`.
     """
 
     kind: ClassVar[str] = "port"
@@ -479,6 +479,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     workload: str | None = None
     labelled: tuple[str, ...] = ()
     pod: str | None = None
+    has_unknown_addresses: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -495,6 +496,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         if (self.parent is None) != (self.vlan is None):
             raise Invalid("a subport needs a parent and a VLAN tag: name both, or neither")
         checks.in_range(self.vlan, 1, MAX_VLAN, "VLAN tag")
+
+    @property
+    def needs_schema(self) -> int:
+        """An agent that does not know `has_unknown_addresses` would drop the frames for them."""
+        return 5 if self.has_unknown_addresses else 1
 
     @property
     def annexes(self) -> list[str]:

@@ -91,6 +91,14 @@ def _advertisement(frame: bytes) -> bytes:
     return message[8:24]
 
 
+def advertised_address(frame: bytes) -> str | None:
+    """Return the target of a neighbour advertisement, solicited or not; None for all other frames."""
+    kind = frame[12:14] + frame[20:21] + frame[_ICMP_AT : _ICMP_AT + 1]
+    target = frame[_ICMP_AT + 8 : _ICMP_AT + _ADVERTISEMENT_BYTES]
+    is_advertisement = kind == b"\x86\xdd" + bytes((PROTO_ICMPV6, ND_NEIGHBOUR_ADVERTISEMENT))
+    return str(ip_address(target)) if is_advertisement and len(target) == 16 else None
+
+
 class Origin(msgspec.Struct, frozen=True, gc=False):
     """Canonical texts. `address` None: the frame is neither IP nor ARP."""
 

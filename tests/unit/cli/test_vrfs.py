@@ -18,7 +18,9 @@ def test_a_network_in_tunnels_has_no_vrf(plait) -> None:
 @pytest.mark.slow
 def test_a_member_counts_in_its_vrf_while_its_address_is_unambiguous(plait) -> None:
     def network(name: str, vlan: int, prefix: str, *more: str) -> None:
-        plait.ok("network", "create", name, "--physical", "up", "--vlan", str(vlan), "--subnet", prefix, *more)
+        plait.ok(
+            "network", "create", name, "--physical", "up", "--vlan", str(vlan), "--subnet", prefix, *more
+        )
 
     def agree(*, passes: bool) -> None:
         ask(plait, "a", "b", passes=passes)
@@ -40,6 +42,6 @@ def test_a_member_counts_in_its_vrf_while_its_address_is_unambiguous(plait) -> N
     agree(passes=True)
     assert trace(plait, "a", "b", code=0)["answered"]
     plait.ok("rule", "add", "all", "--deny", "--protocol", "tcp", "--port", "22", "--group", "all")
-    trace(plait, "a", "b", "--port", "22", code=4)
+    trace(plait, "a", "b", "--tcp", "22", code=4)
     plait.ok("network", "set", "twin", "--vrf", "campus")
     agree(passes=False)

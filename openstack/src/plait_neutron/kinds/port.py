@@ -225,7 +225,7 @@ def port_of(row: Row) -> PluggedPort:
     """Return a port as Plait has it once it is plugged in. Raises Invalid."""
     is_secured = row.get("port_security_enabled", True)
     parent = row.get("parent")
-    asked = map(claims.pair_of, row.get("allowed_address_pairs") or ())
+    asked = [claims.pair_of(each) for each in row.get("allowed_address_pairs") or ()]
     pairs = (each for each in asked if {each.address, each.mac}.isdisjoint(row.get("taken", ())))
     is_machine = row["device_owner"].startswith(_MACHINES) and is_uuid_like(row["device_id"])
     # Neutron lets nothing through to a port with port security and without security groups.
@@ -250,6 +250,8 @@ def port_of(row: Row) -> PluggedPort:
         security=is_secured,
         groups=tuple(sorted(groups)) if is_secured else (),
         address_pairs=canonical_pairs(pairs, row["mac_address"]) if is_secured else (),
+        # As with ML2/OVN, where such ports answer ARP and ND themselves.
+        has_unknown_addresses=not is_secured or any(each.address is None for each in asked),
         hostname=_hostname(row),
         dhcp_options=known_options(row.get("extra_dhcp_opts") or ()),
         qos=row.get("limits"),

@@ -11,7 +11,7 @@ from plait.model.entities import Endpoint, Port
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Change, Claim, Key
 from plait.model.view.view import View
-from plait.wire.announcement import Origin, decode_announcement, origin_of
+from plait.wire.announcement import Origin, advertised_address, decode_announcement, origin_of
 
 log = structlog.get_logger("plait.punts")
 
@@ -208,7 +208,8 @@ def note_new_sender(view: View, claims: Claims, learning: Learning, punted: Punt
     origin, port = origin_of(punted.frame), punted.sender(view)
     if port is None or origin.address is None:
         return
-    if port.security:
-        claims.claim_unowned(port, origin.address, origin.mac)
+    address = advertised_address(punted.frame) or origin.address
+    if port.security and address in port.shared_ips:
+        claims.claim_unowned(port, address, origin.mac)
     else:
-        learning.learn(port, origin.address, mac=origin.mac)
+        learning.learn(port, address, mac=origin.mac)

@@ -79,7 +79,9 @@ class EndpointAnnouncements(Part):
 
     def _lose(self, place: tuple[str, str], mac: str) -> None:
         """An address has lost its holder; the next one may be known already."""
-        owner = self._taken.get(place)
+        # An endpoint here may have taken it before the last holder's announcement arrived.
+        here = self._engine.view.holder(*place)
+        owner = self._taken.get(place) if here is None else Key("station", here.id)
         holder = None if owner is None else _HOLDERS[owner.kind](self._engine.view, owner.id)
         if owner is not None and holder is not None and place[1] in holder.macs:
             if holder.macs[place[1]] != mac:

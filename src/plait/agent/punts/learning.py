@@ -8,6 +8,9 @@
 Rule 1: an address that another object in the network has is never learned.
 Rule 2: if two ports on two hosts learn an address at the same time, all hosts give it to the same port.
 Rule 3: a machine behind an endpoint, known by its MAC, belongs to the port that it sent from last.
+Rule 4: among ports with unknown addresses, a learned address belongs to the one that used it last. With port
+security that is a free address of the network's subnets within a prefix pair. Between hosts the order is the
+reach plane's, as in `claims.py`. If both hosts give it up, the next request is flooded and finds it again.
 
 An address that follows from another port's MAC belongs to that port, so its probe is answered and the guest
 chooses another one. Learning is rate-limited, so that no guest keeps the store busy. A guest whose link-local
@@ -32,6 +35,7 @@ from plait.agent.punts.endpoint_announcements import holder_of
 from plait.apps.l2 import ways
 from plait.apps.resolve import answers
 from plait.model.entities import Endpoint, Network, Port, Subnet
+from plait.model.flooding import REQUESTS, is_within_pair, reserved_groups
 from plait.model.lookups import LookupKind, Question
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
@@ -47,7 +51,8 @@ log = structlog.get_logger("plait.punts")
 MAX_ADDRESSES = 16
 """The most of one port; as many as Linux lets an interface have (`max_addresses`)."""
 MAX_BEHIND = 32
-"""The most of one port without port security: machines behind a bridge, or a router's."""
+"""The most of one port without port security, or with unknown addresses: machines behind a bridge, or a
+router's."""
 AT_ONCE, PAUSE_S = 64, 10.0
 """How many a port may get without a pause, and how long it waits for each one beyond: all hosts of the
 network receive each."""
@@ -151,9 +156,9 @@ class Learning(Part):
         left = [
             _change(each.port, _without(each.addresses, {address}))
             for each in self._engine.view.all(LearnedAddresses)
-            if each.port in beside and (address, mac) in each.addresses
+            if each.port in beside and address in each.ips and each.port != port.id
         ]
-        most = MAX_ADDRESSES if port.security else MAX_BEHIND
+        most = MAX_ADDRESSES if port.security and not reserved_groups(port) else MAX_BEHIND
         now = (*_without(known, {address}), (address, mac))
         self._engine.change([*left, _change(port.id, now[-most:])])
         return True
@@ -209,7 +214,11 @@ class Learning(Part):
                 for address in holder.macs:
                     id, mac = self._held.get((holder.network, address), ("", ""))
                     port = self._engine.view.get(Port, id)
-                    if port is not None and self._yields(port, address, mac, key):
+                    if port is not None and key.id != id and self._is_movable(port, key, address):
+                        if self._is_announced(id, address):
+                            log.info("address has moved to another endpoint", port=id, address=address)
+                            yield id, address
+                    elif port is not None and self._yields(port, address, mac, key):
                         log.warning("learned address is another's", port=id, address=address)
                         yield id, address
 
@@ -246,7 +255,8 @@ class Learning(Part):
         if ":" in address and is_of_another_mac(mac, address):
             return False
         if port.security:
-            return mac == port.mac and is_made_at(port, subnets, address)
+            is_made = mac == port.mac and is_made_at(port, subnets, address)
+            return is_made or is_within_pair(port, subnets, address, mac)
         return is_link_local(address) or any(span(each.prefix).covers(span(address)) for each in subnets)
 
     def _is_taken(self, port: Port, address: str, mac: str) -> bool:
@@ -255,9 +265,29 @@ class Learning(Part):
         if network is None or self._engine.behind:
             return True
         flows = self._engine.compiler.flows
-        keys = (*answers(network.vni, address), *ways(network.vni, mac))
-        owners = {flows[key].owner for key in keys if key in flows} - {Key("station", port.id)}
+        holders = {flows[key].owner for key in answers(network.vni, address) if key in flows}
+        owners = {flows[key].owner for key in ways(network.vni, mac) if key in flows}
+        if network.physical is not None and port.has_unknown_addresses:
+            # Endpoints of other hosts have no flows there.
+            for id, each in self._engine.view.members("endpoints", network.id).items():
+                if isinstance(each, Endpoint) and address in each.ips:
+                    holders.add(Key("station", id))
+                if isinstance(each, Endpoint) and mac == each.mac:
+                    owners.add(Key("station", id))
+        owners.update(each for each in holders if not self._is_movable(port, each, address))
+        owners.discard(Key("station", port.id))
         return not all(owner.kind == "station" and self._is_behind(owner.id, mac) for owner in owners)
+
+    def _is_announced(self, port: str, address: str) -> bool:
+        """Whether the reach plane has returned this host's announcement of an address."""
+        announced = self._engine.view.get(Endpoint, port)
+        return announced is not None and announced.host == self._engine.view.host and address in announced.ips
+
+    def _is_movable(self, port: Port, other: Key, address: str) -> bool:
+        """Whether an address may move between a port and its `other` holder; see rule 4."""
+        endpoint = self._engine.view.endpoint(other.id) if other.kind == "station" else None
+        is_open = endpoint is not None and REQUESTS in endpoint.multicast and address in endpoint.learned
+        return is_open and bool(reserved_groups(port))
 
     def _is_behind(self, id: str, mac: str) -> bool:
         """Whether a machine was learned behind another endpoint."""

@@ -16,6 +16,7 @@ from plait.model.entities import (
     PortState,
     PortStatus,
 )
+from plait.model.flooding import reserved_groups
 from plait.model.policy import PERSONAL, AddressGroup, Group
 from plait.model.reachability import not_lost
 from plait.model.services import Service
@@ -184,7 +185,7 @@ class ViewReader:
             for status in readable(PortStatus, items):
                 port = silent[keys.status(status.host, status.port)]
                 if status.state is PortState.UP and status.sequence == port.sequence:
-                    self.stored.announce([endpoint_of(port, status.host, ())])
+                    self.stored.announce([endpoint_of(port, status.host, reserved_groups(port))])
 
     async def _get(self, wanted: Sequence[str]) -> Mapping[str, Item]:
         async with self._turns:

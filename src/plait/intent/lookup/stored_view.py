@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
@@ -111,6 +113,11 @@ class Stored:
     def announce(self, endpoints: Iterable[Endpoint]) -> None:
         """Add locations of ports to the `claims`."""
         self.of(Endpoint).update((keys.reach(each.network, each.port, each.host), each) for each in endpoints)
+
+    def assume(self, port: Port, address: str) -> None:
+        """Treat an address as one that a port's endpoint has chosen."""
+        for each in [each for each in self.claims if each.port == port.id and address not in each.ips]:
+            self.announce([replace(each, ips=(*each.ips, address), learned=(*each.learned, address))])
 
     def below(self, prefix: str) -> dict[str, bytes]:
         """Return the records below a prefix of one object, by their keys without it."""

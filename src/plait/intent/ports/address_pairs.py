@@ -2,7 +2,8 @@
 
 A pair of a single address also lets the endpoint receive for it, once it announces it. So nothing else may
 have that address: every change of pairs writes the network's record again, and every new address compares
-that record. A wider prefix only lets the endpoint send: it may cover gateways and other ports.
+that record. A wider prefix only lets the endpoint send: it may cover gateways and other ports. With
+`Port.has_unknown_addresses` its host learns the free ones that it uses (`agent/punts/learning.py`).
 """
 
 from collections.abc import Iterable, Sequence

@@ -35,6 +35,7 @@ class PortSettings(TypedDict, total=False):
     device: str | None
     addresses: tuple[str, ...]
     security: bool
+    has_unknown_addresses: bool
     multicast: tuple[str, ...]
     groups: tuple[str, ...]
     address_pairs: tuple[AddressPair, ...]
@@ -73,6 +74,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     subnets: tuple[str, ...] = ()
     mac: str | None = None
     security: bool = True
+    has_unknown_addresses: bool = False
     multicast: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
     address_pairs: tuple[AddressPair, ...] = ()
@@ -158,6 +160,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "host": None,
     "device": None,
     "security": None,
+    "has_unknown_addresses": None,
     "multicast": _check_multicast,
     "hostname": spelling.domain,
     "dhcp_options": _check_options,

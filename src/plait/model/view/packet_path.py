@@ -10,6 +10,7 @@ import msgspec
 
 from plait.model.checks import ip
 from plait.model.entities import Network, Port, Subnet
+from plait.model.flooding import is_switch_port
 from plait.model.routers import Router, RouterInterface, StaticRoute
 from plait.model.topology import Hop, Route, Topology, span
 from plait.model.view.records import RemotePrefix
@@ -78,6 +79,10 @@ def first_hop(
     home = next((each for each in own if span(each.prefix).covers(span(source))), None)
     if home is None and any(span(pair.prefix).covers(span(source)) for pair in port.address_pairs):
         home = next(iter(own), None)  # An endpoint forwards by its default route.
+    if home is None and is_neighbour and is_switch_port(port):
+        return FirstHop(
+            note=f"{source} is in no subnet of port {port.name!r}: {target} is assumed on its link"
+        )
     if home is None:
         return FirstHop(reason=f"{source} is in no subnet of port {port.name!r}, so it has no gateway")
     standing = [each for each in interfaces if each.subnet == home.id]

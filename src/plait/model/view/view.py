@@ -27,6 +27,7 @@ from plait.model.entities import (
     Transport,
 )
 from plait.model.external import Publication, uplink_mtu_bytes
+from plait.model.flooding import FRAMES, with_reserved
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Service
@@ -391,7 +392,7 @@ class View:
             network=port.network,
             mac=port.mac,
             ips=ips,
-            multicast=multicast,
+            multicast=with_reserved(port, multicast),
             ofport=attachment.ofport,
             host=None,
             security=port.security,
@@ -472,6 +473,8 @@ class View:
             if isinstance(endpoint, ResolvedEndpoint):
                 for address in endpoint.multicast:
                     groups.setdefault(address, set()).add(id)
+        for members in groups.values() if FRAMES in groups else ():
+            members |= groups[FRAMES]
         return groups
 
     def policies_with(self, group: str) -> Iterable[str]:

@@ -32,7 +32,9 @@ from plait.operations.project.counters import counts_text, drops_text, port_coun
 from plait.operations.results import Columns, Details, Result, detailed, named
 
 NUMBER = "{n}"
-_SHARED_FLAGS = "title multicast port-security enabled parent vlan group address-pair hostname alias"
+_SHARED_FLAGS = (
+    "title multicast port-security unknown-addresses enabled parent vlan group address-pair hostname alias"
+)
 LIST = ListOf(
     PortRow,
     Columns(

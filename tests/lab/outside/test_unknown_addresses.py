@@ -1,0 +1,106 @@
+"""Endpoints with addresses that Plait does not know, in tunnels and in a VLAN."""
+
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.lab.assignment.clients import udhcpc
+from tests.lab.test_address_pairs import (
+    V4,
+    V6,
+    give_up,
+    gratuitous_arp,
+    take,
+    unsolicited_advertisement,
+)
+from tests.lab.test_trace import plait
+from tests.support.traffic.wire import Wire
+
+from plait.lab.endpoint import Endpoint
+from plait.lab.host import PHYSICAL
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.entities import AddressPair
+from plait.model.policy import Action
+
+pytestmark = pytest.mark.slow
+
+Make = Callable[..., Endpoint]
+OPEN = {"security": False, "has_unknown_addresses": True}
+WIDE = {
+    "address_pairs": (AddressPair("0.0.0.0/0"), AddressPair("fd00:10::/64")),
+    "has_unknown_addresses": True,
+}
+_numbers = count(1)
+
+
+@pytest.fixture(params=[{}, {"physical": PHYSICAL, "vlan": 210}], ids=["tunnels", "VLAN"])
+def of(lab: Lab, request: pytest.FixtureRequest) -> Iterator[str]:
+    """A network without subnets."""
+    id = lab.frontend.run(lambda intent: intent.networks.create("switch", **request.param)).id
+    yield id
+    lab.frontend.run(lambda intent: intent.networks.delete(id, cascade=True))
+
+
+@pytest.fixture
+def make(lab: Lab, of: str) -> Iterator[Make]:
+    with ExitStack() as stack:
+
+        def endpoint(host: str, **options: Any) -> Endpoint:
+            end = lab.endpoint(f"u{next(_numbers)}", network=of, host=host, **options)
+            stack.callback(end.delete)
+            return end
+
+        yield endpoint
+
+
+def test_a_network_is_a_plain_switch_for_ports_that_ask(lab: Lab, make: Make, tmp_path: Path) -> None:
+    server, near, far = make("h1", **OPEN), make("h1", **OPEN), make("h2", **OPEN)
+    for number, end in enumerate((server, near, far), 1):
+        end.exec("sysctl", "-qw", "net.ipv6.conf.eth0.disable_ipv6=0")
+        for address in (f"172.20.0.{number}", f"fd20::{number}"):
+            take(end, address)
+    far.exec("ip", "link", "set", "eth0", "address", "02:20:00:00:00:03")
+    for end in (near, far):
+        for address in ("172.20.0.1", "fd20::1"):
+            wait_until(partial(end.reaches, address), f"{end.name} reaches {address}")
+    ends = ("--from-address", "172.20.0.2", "--to-address", "172.20.0.1")
+    assert plait(lab, "h1", "why", near.name, server.name, *ends)[0] == 0
+
+    (tmp_path / "leases").touch()
+    options = f"interface eth0\nstart 172.20.0.50\nend 172.20.0.50\nlease_file {tmp_path}/leases\n"
+    (tmp_path / "udhcpd.conf").write_text(f"{options}pidfile {tmp_path}/pid\noption subnet 255.255.255.0\n")
+    command = ("ip", "netns", "exec", server.namespace, "busybox", "udhcpd", "-f", tmp_path / "udhcpd.conf")
+    with subprocess.Popen(command) as serving:
+        try:
+            with udhcpc(far, tmp_path, "-t", "15") as client:
+                assert client.until("bound")["ip"] == "172.20.0.50"
+                assert far.reaches("172.20.0.1")
+        finally:
+            serving.kill()
+
+
+@pytest.mark.parametrize("kind", [WIDE, OPEN], ids=["prefix pair", "no security"])
+def test_an_address_is_found_unannounced_and_moves_when_announced(
+    lab: Lab, of: str, make: Make, kind: dict[str, Any]
+) -> None:
+    for prefix in ("10.0.0.0/24", "fd00:10::/64"):
+        lab.frontend.run(lambda intent, prefix=prefix: intent.subnets.create(of, prefix))  # type: ignore[misc]
+    group = lab.frontend.run(lambda intent: intent.groups.create(f"g{next(_numbers)}", ingress=Action.ALLOW))
+    first, second, client = make("h1", **kind), make("h2", **kind), make("h2", groups=(group.id,))
+    for address, announce in ((V4, gratuitous_arp), (V6, unsolicited_advertisement)):
+        take(first, address)
+        wait_until(partial(client.reaches, address), f"the first holder answers at {address}")
+        give_up(first, address)
+        take(second, address)
+        with Wire(second.namespace) as wire:
+            wire.send(announce(second))
+        wait_until(partial(client.reaches, address), f"the second holder answers at {address}")
+    assert plait(lab, "h2", "why", client.name, V4)[0] == 0
+    code, traced = plait(lab, "h1", "trace", first.name, V4)
+    assert (code, traced["switch_agrees"]) == (0, True)
