@@ -18,6 +18,7 @@ from plait_neutron import sync
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.report import differences, reason
+from plait_neutron.sync.unsupported import unsupported
 
 DIFFERS = 1
 """Exit code: Neutron and Plait differ."""
@@ -30,6 +31,7 @@ def main() -> None:
 
 @main.command("sync")
 @click.option("--check", is_flag=True, help="List the differences and change nothing.")
+@click.option("--strict", is_flag=True, help="Also fail for warnings: objects that Plait does not carry out.")
 @click.option(
     "--config-file",
     "files",
@@ -37,7 +39,7 @@ def main() -> None:
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="Neutron's configuration; repeatable [default: as neutron-server].",
 )
-def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
+def sync_command(*, check: bool, strict: bool, files: tuple[Path, ...]) -> None:
     """Synchronize Plait's store with Neutron's database. The API servers also do this every few minutes."""
     neutron_config.register_common_config_options()
     neutron_config.init([], default_config_files=[str(file) for file in files] or server._get_config_files())
@@ -46,21 +48,23 @@ def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
     if "network" not in sync.worker.kinds:
         raise click.UsageError("Neutron does not use Plait: set [ml2] mechanism_drivers = plait")
     try:
-        remaining = asyncio.run(_sync(check=check))
+        remaining = asyncio.run(_sync(check=check, strict=strict))
     except StoreError as error:
         raise click.ClickException(str(error)) from None
     sys.exit(DIFFERS if remaining else 0)
 
 
-async def _sync(*, check: bool) -> int:
-    """Return how many objects differ in the end."""
+async def _sync(*, check: bool, strict: bool) -> int:
+    """Return how many objects differ in the end; if `strict`, with those that have a warning."""
     store = UnlessFrozen(open_store(cfg.CONF.plait.store))
     with ThreadPoolExecutor(4) as executor:
         settler = sync.worker.settler(store, Neutron(executor))
         audit = Audit(settler)
         differing = await audit.differing()
-        for ref, note in audit.left_out.items():
-            click.echo(f"warning: {ref.kind} {ref.id}: {note.text}", err=True)
+        warnings = [f"{ref.kind} {ref.id}: {note.text}" for ref, note in audit.left_out.items()]
+        warnings += await settler.neutron.call(unsupported)
+        for line in warnings:
+            click.echo(f"warning: {line}", err=True)
         count = 0
         async for line in differences(settler, differing):
             click.echo(line)
@@ -72,4 +76,4 @@ async def _sync(*, check: bool) -> int:
                 click.echo(f"{ref.kind} {ref.id}: {reason(error)}", err=True)
             count = len(failures)
     await store.close()
-    return count
+    return count + (len(warnings) if strict else 0)

@@ -55,7 +55,7 @@ def _limits(context: Context, policies: Collection[str]) -> dict[str | None, Qos
 
 
 def _limits_of(rules: Iterable[Row]) -> Qos | None:
-    """Return the limits that QoS rules set. A minimum bandwidth only affects Nova's scheduling."""
+    """Return the limits that QoS rules set. `sync/unsupported.py` names the other rules."""
     fields: dict[str, int | None] = {}
     for rule in rules:
         if rule["type"] == qos_constants.RULE_TYPE_BANDWIDTH_LIMIT:

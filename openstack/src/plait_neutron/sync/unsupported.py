@@ -1,0 +1,125 @@
+"""Objects in Neutron's database that other drivers carry out, and Plait does not.
+
+The API refuses most of them, so they are from before a migration. No kind has a spec for them: Neutron and
+Plait look equal, and yet they stop working. Parts that a kind leaves out are in `Kind.left_out`.
+"""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import sqlalchemy
+from neutron.db import models_v2
+from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
+from neutron.db.models.l3 import Router, RouterPort
+from neutron.db.qos import models as qos
+from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
+from neutron.services.trunk.models import SubPort, Trunk
+from neutron_lib import constants
+from neutron_lib.api.definitions import portbindings
+from neutron_lib.context import Context
+from neutron_lib.db import api as db_api
+
+from plait.model.checks import Invalid
+from plait_neutron.kinds import claims
+from plait_neutron.kinds.dhcp_options import dhcp_options
+from plait_neutron.kinds.port import DRIVER
+
+_SERVICES = {
+    "bgp_speakers": "BGP speakers",
+    "bgpvpns": "BGP VPNs",
+    "conntrack_helpers": "conntrack helpers",
+    "evpn_l3_instances": "EVPN routers",
+    "firewall_group_port_associations_v2": "ports in firewall groups",
+    "ipsec_site_connections": "VPN connections",
+    "local_ip_associations": "local IPs",
+    "meteringlabels": "metering labels",
+    "ndp_proxies": "NDP proxies",
+    "sfc_port_chains": "port chains",
+    "tap_flows": "tap flows",
+    "tap_mirrors": "tap mirrors",
+}
+"""By table, because their plugins are not loaded."""
+_RULES = {
+    qos.QosMinimumBandwidthRule: "minimum bandwidth",
+    qos.QosMinimumPacketRateRule: "minimum packet rate",
+    qos.QosPacketRateLimitRule: "packet rate limit",
+}
+_PLUGGED = (
+    *(portbindings.VIF_TYPE_TAP, portbindings.VIF_TYPE_OVS),
+    *(portbindings.VIF_TYPE_UNBOUND, portbindings.VIF_TYPE_BINDING_FAILED),
+)
+
+
+def unsupported(context: Context) -> list[str]:
+    """Return a line for each such object, with its effect."""
+    with db_api.CONTEXT_READER.using(context):
+        checks = (_networks, _ports, _routers, _policies, _services)
+        lines = [line for check in checks for line in check(context.session)]
+        return [*lines, *_subnets(context)]
+
+
+def _networks(session: Any) -> Iterator[str]:
+    network = models_v2.Network
+    for (id,) in session.query(network.id).filter(network.vlan_transparent | network.qinq):
+        yield f"network {id}: Plait drops the frames that its machines tag: use trunks"
+
+
+def _subnets(context: Context) -> Iterator[str]:
+    subnet, query = models_v2.Subnet, context.session.query
+    for (id,) in query(subnet.id).filter(subnet.subnetpool_id == constants.IPV6_PD_POOL_ID):
+        yield f"subnet {id}: Plait does not renew its delegated prefix: use a fixed one"
+    of_machines = subnet.id.in_(claims.gateways_of_machines(context))
+    for (id,) in query(subnet.id).filter(of_machines, subnet.ip_version == constants.IP_VERSION_6):
+        yield (
+            f"subnet {id}: ports with port security get no router advertisements from the machine that is "
+            "its gateway: give them a static route"
+        )
+
+
+def _ports(session: Any) -> Iterator[str]:
+    port, binding = models_v2.Port, PortBinding
+    bound = session.query(binding.port_id, binding.vnic_type, binding.vif_type, binding.vif_details)
+    is_machine = ~port.device_owner.startswith(constants.DEVICE_OWNER_NETWORK_PREFIX)
+    for id, vnic_type, vif_type, details in bound.join(port).filter(binding.host != "", is_machine):
+        if vnic_type != portbindings.VNIC_NORMAL:
+            yield f"port {id}: Plait serves no DHCP or metadata to a port of type {vnic_type}"
+        elif vif_type not in _PLUGGED or json.loads(details or "{}").get(portbindings.OVS_HYBRID_PLUG):
+            yield f"port {id}: Plait can't take over its device of type {vif_type}: replug it as a plain tap"
+    for (id,) in session.query(port.id).filter(port.name.startswith("ovn-lb-vip-")):
+        yield f"port {id}: its load balancer ends with OVN: recreate it with another provider"
+    by_others = session.query(Trunk.id).join(SubPort, SubPort.trunk_id == Trunk.id).distinct()
+    by_others = by_others.join(PortBindingLevel, PortBindingLevel.port_id == Trunk.port_id)
+    is_ours = sqlalchemy.select(PortBindingLevel.port_id).where(PortBindingLevel.driver == DRIVER)
+    for (id,) in by_others.filter(Trunk.port_id.not_in(is_ours.correlate(None))):
+        yield f"trunk {id}: its subports are cut off until you live-migrate its machine"
+    for option in session.query(ExtraDhcpOpt):
+        try:
+            dhcp_options([{name: option[name] for name in ("opt_name", "opt_value", "ip_version")}])
+        except Invalid as error:
+            yield f"port {option.port_id}: a DHCP option is left out: {error}"
+
+
+def _routers(session: Any) -> Iterator[str]:
+    gateways = session.query(RouterPort.router_id).filter_by(port_type=constants.DEVICE_OWNER_ROUTER_GW)
+    for (id,) in gateways.group_by(RouterPort.router_id).having(sqlalchemy.func.count() > 1):
+        yield f"router {id}: Plait uses only its first external gateway"
+    for (id,) in session.query(qos.QosRouterGatewayIPPolicyBinding.router_id):
+        yield f"router {id}: Plait does not enforce the QoS policy of its gateway"
+    for (id,) in session.query(Router.id).filter(Router.flavor_id.is_not(None)):
+        yield f"router {id}: Plait routes for it, in place of the driver of its flavor"
+
+
+def _policies(session: Any) -> Iterator[str]:
+    bindings = qos.QosNetworkPolicyBinding, qos.QosPortPolicyBinding, qos.QosFIPPolicyBinding
+    used = {id for binding in bindings for (id,) in session.query(binding.policy_id).distinct()}
+    for rule, what in _RULES.items():
+        for id in sorted(used.intersection(id for (id,) in session.query(rule.qos_policy_id))):
+            yield f"QoS policy {id}: Plait does not enforce or schedule its {what}: remove that rule"
+
+
+def _services(session: Any) -> Iterator[str]:
+    for table in sorted(_SERVICES.keys() & sqlalchemy.inspect(session.connection()).get_table_names()):
+        rows = sqlalchemy.select(sqlalchemy.func.count()).select_from(sqlalchemy.table(table))
+        if count := session.execute(rows).scalar():
+            yield f"{_SERVICES[table]}: Plait carries out none of the {count} in Neutron's database"

@@ -1,0 +1,61 @@
+"""Objects that Plait does not carry out: the API refuses them, or `plait-neutron sync` names them."""
+
+import pytest
+import sqlalchemy
+from neutron.db import models_v2
+from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
+from neutron.db.models.l3 import RouterPort
+from neutron.db.qos.models import QosMinimumBandwidthRule
+from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
+from neutron_lib.context import get_admin_context
+from neutron_lib.db import api as db_api
+from neutron_lib.exceptions.qos import QosRuleNotSupported
+from neutron_lib.plugins import directory
+
+from plait_neutron.sync.unsupported import unsupported
+from tests.l3.followed import Followed
+
+
+class TestUnsupported(Followed):
+    extensions = ["port_security", "qos"]  # noqa: RUF012
+
+    def get_additional_service_plugins(self) -> dict[str, str]:
+        return {**super().get_additional_service_plugins(), "qos": "qos"}
+
+    def policy_of_a_machine(self) -> str:
+        policy = {"name": "fast", "project_id": "p", "shared": False, "is_default": False}
+        id: str = directory.get_plugin("QOS").create_policy(get_admin_context(), {"policy": policy})["id"]
+        self.machine(qos_policy_id=id)
+        return id
+
+    def test_a_minimum_bandwidth_is_refused(self) -> None:
+        rule = {"minimum_bandwidth_rule": {"min_kbps": 1000, "direction": "egress"}}
+        policy, plugin = self.policy_of_a_machine(), directory.get_plugin("QOS")
+        with pytest.raises(QosRuleNotSupported):
+            plugin.create_policy_minimum_bandwidth_rule(get_admin_context(), policy, rule)
+
+    def test_objects_from_before_a_migration_are_named(self) -> None:
+        admin, router, policy = get_admin_context(), self.add_router(), self.policy_of_a_machine()
+        parent, child, fast, booting = (self.machine(host=each) for each in ("host1", "", "host1", "host1"))
+        subport = {"port_id": child, "segmentation_type": "vlan", "segmentation_id": 7}
+        fields = {"port_id": parent, "project_id": "p", "sub_ports": [subport]}
+        self.cloud.update("port", child, device_owner="")
+        trunk = directory.get_plugin("trunk").create_trunk(admin, {"trunk": fields})["id"]
+        assert unsupported(admin) == []
+        balancer = self.cloud.create("port", network_id=self.outside, name="ovn-lb-vip-1")["id"]
+        with db_api.CONTEXT_WRITER.using(admin):
+            session = admin.session
+            session.query(models_v2.Network).filter_by(id=self.inside).update({"vlan_transparent": True})
+            session.query(PortBinding).filter_by(port_id=fast).update({"vif_type": "vhostuser"})
+            session.query(PortBindingLevel).filter_by(port_id=parent).update({"driver": "ovn"})
+            session.add(ExtraDhcpOpt(port_id=booting, opt_name="odd", opt_value="1", ip_version=4))
+            session.add(RouterPort(router_id=router, port_id=balancer, port_type="network:router_gateway"))
+            session.add(QosMinimumBandwidthRule(qos_policy_id=policy, min_kbps=1000, direction="egress"))
+            session.execute(sqlalchemy.text("CREATE TABLE tap_mirrors AS SELECT 1 AS id"))
+        named = [line.partition(":")[0] for line in unsupported(admin)]
+        with db_api.CONTEXT_WRITER.using(admin):
+            admin.session.execute(sqlalchemy.text("DROP TABLE tap_mirrors"))
+        assert named == [
+            *(f"network {self.inside}", f"port {fast}", f"port {balancer}", f"trunk {trunk}"),
+            *(f"port {booting}", f"router {router}", f"QoS policy {policy}", "tap mirrors"),
+        ]
