@@ -79,6 +79,17 @@ def test_a_wide_pair_floods_no_request_in_another_ports_name(h1: Switch) -> None
     assert reached(h1, WIDE.ofport, packets.request(WIDE.mac, B.ip, "10.0.0.200")) == []
 
 
+def test_the_flows_come_and_go_with_a_ports_setting() -> None:
+    view = world()
+    compiler, before, port = compile_all(view), set(compile_all(view).flows), view.get(Port, D.name)
+    assert port is not None
+    for is_set in (True, False):
+        dirty = view.apply([Change(Port, port.id, replace(port, has_unknown_addresses=is_set))])
+        compiler.update(dirty | view.apply(renumber(view, dirty)))
+        assert compiler.flows == compile_all(view).flows
+        assert (set(compiler.flows) > before) is is_set
+
+
 @pytest.mark.slow
 def test_more_ports_than_one_flow_can_copy_to_all_get_a_broadcast() -> None:
     many = [SceneEndpoint(f"m{n}", "red", n, ofport=n + 100, security=False) for n in range(20, 140)]
