@@ -83,7 +83,7 @@ def test_titles_stand_beside_names_and_for_them(world) -> None:
     head, *rows = world.ok("port", "list").out.splitlines()
     assert head.split()[:3] == ["NAME", "TITLE", "NETWORK"]
     assert any(row.startswith("a     Web server  web") for row in rows), rows
-    assert world.ok("port", "show", "Web server").out.startswith("name           a\n")
+    assert world.ok("port", "show", "Web server").out.split()[:2] == ["name", "a"]
     lines = world("why", "Web server", "d", "--port", "443").out.splitlines()
     assert lines[0].startswith('passes: a "Web server" to d, tcp 443')
     assert any("of group 'servers' \"Only clients\"" in line for line in lines), lines
