@@ -83,7 +83,7 @@ def _ports(session: Any) -> Iterator[str]:
     is_machine = ~port.device_owner.startswith(constants.DEVICE_OWNER_NETWORK_PREFIX)
     for id, vnic_type, vif_type, details in bound.join(port).filter(binding.host != "", is_machine):
         if vnic_type != portbindings.VNIC_NORMAL:
-            yield f"port {id}: Plait serves no DHCP or metadata to a port of type {vnic_type}"
+            yield f"port {id}: Plait has no DHCP, metadata or router for a port of type {vnic_type}"
         elif vif_type not in _PLUGGED or json.loads(details or "{}").get(portbindings.OVS_HYBRID_PLUG):
             yield f"port {id}: Plait can't take over its device of type {vif_type}: replug it as a plain tap"
     for (id,) in session.query(port.id).filter(port.name.startswith("ovn-lb-vip-")):
