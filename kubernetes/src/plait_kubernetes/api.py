@@ -25,7 +25,7 @@ from lightkube.resources import core_v1
 
 from plait.model.checks import Invalid
 from plait.retry import Retry
-from plait_kubernetes.objects import KINDS, Cluster, Node, Object, Pod, Refusal
+from plait_kubernetes.objects import KINDS, MAX_TEXT, Cluster, Node, Object, Pod, Refusal
 
 log = structlog.get_logger("plait.kubernetes")
 
@@ -104,7 +104,8 @@ class Api:
         images = (image for node in nodes for image in node.get("status", {}).get("images", ()))
         return {name for image in images for name in image.get("names") or ()}
 
-    async def label_node(self, name: str, labels: Mapping[str, str]) -> None:
+    async def label_node(self, name: str, labels: Mapping[str, str | None]) -> None:
+        """Set labels of a node; None removes one."""
         with self._asking():
             await self._client.patch(core_v1.Node, name, {"metadata": {"labels": labels}})
 
@@ -129,7 +130,7 @@ class Api:
             ),
             type="Warning",
             reason="PartlyInForce" if refusal.is_warning else "Refused",
-            message=refusal.text[:1024],
+            message=refusal.text[:MAX_TEXT],
             source=EventSource(component=NAME),
             firstTimestamp=now,
             lastTimestamp=now,

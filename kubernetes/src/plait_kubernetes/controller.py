@@ -21,7 +21,7 @@ from plait.tasks import until_one_ends, wait_at_most
 from plait_kubernetes.api import Api, ApiFailed, Watches
 from plait_kubernetes.mirror import PREFIXES, LeaderStore, Mirror
 from plait_kubernetes.network import NETWORK, reporter
-from plait_kubernetes.objects import KINDS, Refusal
+from plait_kubernetes.objects import KINDS, MAX_TEXT, Refusal
 from plait_kubernetes.sync.pods import sync_pods
 from plait_kubernetes.sync.round import Round
 from plait_kubernetes.sync.services import sync_services
@@ -105,11 +105,16 @@ class _Reports:
         if refusals == self._reported:
             return
         project = self._intent.project
+        gravest = sorted(refusals, key=lambda each: (each.is_warning, each))[:MAX_PROBLEMS]
         problems = tuple(
-            Problem(kind="kubernetes", name=str(about), project=project, text=text, is_warning=is_warning)
-            for about, text, is_warning in sorted(refusals, key=lambda each: (each.is_warning, each))[
-                :MAX_PROBLEMS
-            ]
+            Problem(
+                kind="kubernetes",
+                name=str(about),
+                project=project,
+                text=text[:MAX_TEXT],
+                is_warning=is_warning,
+            )
+            for about, text, is_warning in gravest
         )
         key, report = (
             keys.problems(f"{reporter(project)}/refusals"),

@@ -13,19 +13,21 @@ from time import monotonic, sleep
 from typing import Any
 
 import click
+import msgspec
 
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.options.config import load
 from plait.cli.cluster import cni
 from plait.cli.cluster.config import set_agent_option
+from plait.cli.output import remark
 from plait.cli.session import Session
 from plait.frontends.host_networks import COMPONENT, interface_of, qualified
-from plait.model import checks
+from plait.model.checks import Invalid
 from plait.net import links
 from plait.net.files import replace_file
 from plait.tasks import closed_after
 from plait_kubernetes import network, plugin
-from plait_kubernetes.api import Api
+from plait_kubernetes.api import Api, ApiFailed
 from plait_kubernetes.objects import PARENT_MAC
 
 _FILE = "10-plait.conflist"
@@ -50,27 +52,37 @@ def set_up_host(session: Session, pods: tuple[str, ...], services: tuple[str, ..
 def set_up_machine(session: Session, interface: str, kubeconfig: Path, node: str) -> Path:
     """Return the CNI configuration's file. Raises ClickException, ApiFailed, Invalid."""
     file = _own_file()
-    try:
-        mac = Path("/sys/class/net", checks.device(interface), "address").read_text().strip()
-    except OSError:
-        raise click.ClickException(
-            f"there is no interface {interface!r}: 'ip link' shows those that exist"
-        ) from None
-    session.wait(_label(kubeconfig, node, mac))
+    config = plugin.Config(interface, str(kubeconfig.absolute()), node)
+    session.wait(_label(config, plugin.mac_of(interface)))
     script = f"#!/bin/sh\nexec {shlex.quote(str(Path(sys.argv[0]).absolute()))} plugin\n"
     cni.install_plugin(plugin.TYPE, script.encode())
-    _write(file, type=plugin.TYPE, interface=interface, kubeconfig=str(kubeconfig.absolute()))
+    _write(file, type=plugin.TYPE, **msgspec.structs.asdict(config))
     return file
 
 
 def undo(session: Session) -> Path:
     """Remove the CNI configuration, and leave the pods' network. The plugins stay for other networks."""
     file = cni.configuration_folder() / _FILE
+    machine = _of_machine(file)
     file.unlink(missing_ok=True)
+    if machine is not None:
+        try:
+            session.wait(_label(machine, None))
+        except (ApiFailed, Invalid) as error:
+            remedy = f"if it still exists, run 'kubectl label node {machine.node} {PARENT_MAC}-'"
+            remark(f"the node keeps its label ({error}): {remedy}")
     name, joined = f"{session.project}/{network.NETWORK}", load().host_networks
     if name in map(qualified, joined):
         set_agent_option("host_networks", [each for each in joined if qualified(each) != name])
     return file
+
+
+def _of_machine(file: Path) -> plugin.Config | None:
+    """Return the settings in a CNI configuration of `set_up_machine`; None for any other."""
+    try:
+        return msgspec.convert(json.loads(file.read_bytes())["plugins"][0], plugin.Config)
+    except (FileNotFoundError, ValueError, LookupError, TypeError, msgspec.ValidationError):
+        return None
 
 
 def _own_file() -> Path:
@@ -108,6 +120,6 @@ def _wait_until_joined(session: Session, name: str) -> None:
         sleep(0.2)
 
 
-async def _label(kubeconfig: Path, node: str, mac: str) -> None:
-    async with closed_after(Api(kubeconfig)) as api:
-        await api.label_node(node, {PARENT_MAC: mac.replace(":", "-")})
+async def _label(config: plugin.Config, mac: str | None) -> None:
+    async with closed_after(Api(Path(config.kubeconfig))) as api:
+        await plugin.label_node(api, config.node, mac)

@@ -68,6 +68,7 @@ class ContainerPort(_Part, frozen=True):
     container_port: int
     name: str = ""
     protocol: str = "TCP"
+    host_port: int = 0
 
 
 class Container(_Part, frozen=True):
@@ -247,6 +248,10 @@ class Cluster:
     networkpolicies: tuple[NetworkPolicy, ...] = ()
     services: tuple[Service, ...] = ()
     endpointslices: tuple[EndpointSlice, ...] = ()
+
+
+MAX_TEXT = 1024
+"""The characters of a refusal that are reported. It may quote a value of any length."""
 
 
 class Refusal(NamedTuple):

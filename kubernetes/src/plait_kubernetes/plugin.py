@@ -12,13 +12,14 @@ from typing import Any
 import msgspec
 
 from plait.frontends.cni.request import CniError, ErrorCode
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.net import links
 from plait.net.links import End, LinkUnusable, Route
 from plait.retry import Retry
 from plait.tasks import closed_after
 from plait_kubernetes.api import Api, ApiFailed
-from plait_kubernetes.objects import SUBPORT, Pod, Subport
+from plait_kubernetes.objects import PARENT_MAC, SUBPORT, Pod, Subport
 
 TYPE, VERSION = "plait-subport", "1.0.0"
 OPEN_WITHIN_S = 30
@@ -29,6 +30,20 @@ class Config(msgspec.Struct):
 
     interface: str
     kubeconfig: str
+    node: str
+
+
+def mac_of(interface: str) -> str:
+    """Raises Invalid."""
+    try:
+        return Path("/sys/class/net", checks.device(interface), "address").read_text().strip()
+    except OSError:
+        raise Invalid(f"there is no interface {interface!r}: 'ip link' shows those that exist") from None
+
+
+async def label_node(api: Api, node: str, mac: str | None) -> None:
+    """Write the label by which the controller finds the parent port; None removes it. Raises ApiFailed."""
+    await api.label_node(node, {PARENT_MAC: mac and mac.replace(":", "-")})
 
 
 def answer(environment: Mapping[str, str], text: bytes) -> tuple[int, dict[str, Any] | None]:
@@ -81,7 +96,7 @@ def _add(config: Config, arguments: str, namespace: str, interface: str) -> dict
         raise CniError(
             ErrorCode.WRONG_ENVIRONMENT, f"CNI_ARGS={arguments!r} names no pod: use this plugin for pods only"
         )
-    subport = asyncio.run(_subport_of(Path(config.kubeconfig), *pod))
+    subport = asyncio.run(_subport_of(config, *pod))
     routes = [
         Route("::/0" if ":" in each else "0.0.0.0/0", each) for each in subport.gateways.values() if each
     ]
@@ -101,10 +116,12 @@ def _add(config: Config, arguments: str, namespace: str, interface: str) -> dict
     }
 
 
-async def _subport_of(kubeconfig: Path, namespace: str, name: str, uid: str) -> Subport:
+async def _subport_of(config: Config, namespace: str, name: str, uid: str) -> Subport:
     retry = Retry(last_s=0.5)
     try:
-        async with closed_after(Api(kubeconfig)) as api, asyncio.timeout(OPEN_WITHIN_S):
+        async with closed_after(Api(Path(config.kubeconfig))) as api, asyncio.timeout(OPEN_WITHIN_S):
+            # A Node that was deleted comes back without the label.
+            await label_node(api, config.node, mac_of(config.interface))
             while True:
                 pod = await api.get(Pod, namespace, name)
                 if pod.key == f"{namespace}/{name}/{uid}" and (settings := pod.condition(SUBPORT)):

@@ -97,7 +97,13 @@ class _Alike(NamedTuple):
 
 class _Compiler:
     def __init__(self, cluster: Cluster, members: Iterable[Member], known_groups: Collection[str]) -> None:
-        self._labels = {each.metadata.name: each.metadata.labels for each in cluster.namespaces}
+        # A namespace must not pose as a security group.
+        self._labels = {
+            each.metadata.name: {
+                key: value for key, value in each.metadata.labels.items() if key != GROUP_LABEL
+            }
+            for each in cluster.namespaces
+        }
         self._known_groups = known_groups
         self._policies = defaultdict[str, list[NetworkPolicy]](list)
         for policy in sorted(cluster.networkpolicies, key=lambda each: each.metadata.name):
@@ -288,6 +294,8 @@ def _without(block: IpBlock) -> list[Any]:
         whole, *holes = (ip_network(each, strict=False) for each in (block.cidr, *block.holes))
     except ValueError as error:
         raise Invalid(f"{error}: write its ipBlock like 192.0.2.0/24, without leading zeros") from None
+    if any(each.version != whole.version for each in holes):
+        raise Invalid(f"ipBlock {block.cidr} has both IP versions: write IPv4 without '::ffff:'")
     parts: list[Any] = [whole]
     for hole in holes:
         parts = [rest for part in parts for rest in ([part] if not part.overlaps(hole) else _cut(part, hole))]

@@ -87,7 +87,10 @@ def _left_out(service: Service) -> Iterator[str]:
 
 
 def _in_range(text: str, ranges: Sequence[str]) -> str:
-    address = ip_address(text)
+    try:
+        address = ip_address(text)
+    except ValueError as error:
+        raise Invalid(f"{error}: create the Service with a clusterIP without leading zeros") from None
     if not any(address in ip_network(each) for each in ranges):
         raise Invalid(
             f"ClusterIP {address} lies outside {', '.join(ranges) or 'all subnets'}: "

@@ -37,7 +37,7 @@ def test_a_mistake_is_one_line(tmp_path, arguments, line):
 
 
 def test_the_plugin_answers_every_damaged_call_with_an_error_of_cni(tmp_path):
-    config = json.dumps({"interface": "eth0", "kubeconfig": str(tmp_path / "absent")}).encode()
+    config = json.dumps({"interface": "eth0", "kubeconfig": str(tmp_path / "absent"), "node": "vm1"}).encode()
     dice = random.Random(1)
     for _ in range(200):
         text = bytearray(config)

@@ -2,23 +2,27 @@
 
 import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
 from tests.lab.kubernetes.objects import pod, policy, service
+from tests.unit.kubernetes.world import parsed
 from tests.unit.manifest.stores import revision
 
 from plait.diagnose.problems import reported_problems
 from plait.intent import Intent, IntentError, InUse, PortSpec
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.entities import Health, PortState, PortStatus
+from plait.model.entities import Health, Port, PortState, PortStatus
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import ABSENT, Batch, KeyAt, LeaseLost, Put
+from plait.store.api import ABSENT, MAX_COMMIT_BYTES, Batch, KeyAt, LeaseLost, Put
 from plait.store.election import Election
 from plait.store.memory import MemoryStore
 from plait_kubernetes import network
+from plait_kubernetes.controller import _Reports
 from plait_kubernetes.mirror import LeaderStore, Mirror
+from plait_kubernetes.objects import Refusal
 from plait_kubernetes.sync import subports
 
 
@@ -88,11 +92,7 @@ async def test_a_pod_in_a_machine_gets_a_subport_once_it_is_open_and_up(world, m
     assert world.conditions == {}
 
     port = await world.intent.ports.get("web.shop")
-    status = PortStatus(port=port.id, host="h1", state=PortState.UP, sequence=port.sequence, mtu_bytes=1450)
-    await world.store.commit(
-        (),
-        [Put(keys.status("h1", port.id), encode(status)), Put(keys.health("h1"), encode(Health(host="h1")))],
-    )
+    await report_up(world, port)
     await world.sync()
     gateways = {f"{port.ips[0]}/16": "10.244.0.1", f"{port.ips[1]}/64": "fd00:244::1"}
     settings = {"vlan": port.vlan, "mac": port.mac, "mtu_bytes": 1450, "gateways": gateways}
@@ -104,6 +104,57 @@ async def test_a_pod_in_a_machine_gets_a_subport_once_it_is_open_and_up(world, m
     world.apply(pod("shop/web", "vm1") | {"status": {"phase": "Succeeded"}})
     await world.sync()
     assert not any(each.pod for each in await world.intent.ports.list())
+
+
+async def start_in_machine(world, name, **more):
+    machine = await world.intent.ports.create(PortSpec(network="pods", name=name, host="h1"))
+    labels = {"plait/parent-mac": machine.mac.replace(":", "-")}
+    world.apply(
+        {"kind": "Node", "metadata": {"name": name, "labels": labels}}, pod(f"shop/{name}", name, **more)
+    )
+
+
+async def report_up(world, port):
+    status = PortStatus(port=port.id, host="h1", state=PortState.UP, sequence=port.sequence, mtu_bytes=1450)
+    await world.store.commit(
+        (),
+        [Put(keys.status("h1", port.id), encode(status)), Put(keys.health("h1"), encode(Health(host="h1")))],
+    )
+
+
+async def test_a_machine_that_is_off_does_not_hold_up_the_pods_of_another(world, monkeypatch):
+    monkeypatch.setattr(subports, "_UP_WITHIN_S", 0.01)
+    for name in ("vm1", "vm2"):
+        await start_in_machine(world, name)
+    await world.sync()
+    off, on = (each for each in (await world.read()).all(Port) if each.parent)
+    await report_up(world, on)
+    monkeypatch.setattr(subports, "_UP_WITHIN_S", 20)
+    world.set_condition = lambda *_: report_up(world, off)
+    assert await world.sync() == {}
+
+
+async def test_a_host_port_in_a_machine_is_reported(world, monkeypatch):
+    monkeypatch.setattr(subports, "_UP_WITHIN_S", 0.01)
+    await start_in_machine(world, "vm1", container={"ports": [{"containerPort": 80, "hostPort": 8088}]})
+    await world.sync()
+    await report_up(world, await world.intent.ports.get("vm1.shop"))
+    assert "serves no hostPort" in (await world.sync())["Pod shop/vm1"]
+
+
+async def test_a_refusal_that_quotes_a_huge_value_fits_into_the_store(world):
+    events = []
+
+    async def report(refusal):
+        events.append(refusal)
+
+    async def work(term):
+        refusal = Refusal(parsed(policy("shop/odd", {})).ref, "0" * MAX_COMMIT_BYTES)
+        await _Reports(SimpleNamespace(report=report), world.intent, term).replace({refusal})
+        assert [each.name for each in await reported_problems(world.store)] == ["NetworkPolicy shop/odd"]
+
+    await Election(world.store, network.reporter("default")).lead(work)
+    assert len(events) == 1
 
 
 async def test_nodes_create_one_network_at_once_and_removing_it_leaves_nothing():

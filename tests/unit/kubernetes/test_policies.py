@@ -11,7 +11,11 @@ from tests.support.tiers import sized
 from tests.unit.kubernetes.world import allowed
 from tests.unit.manifest.stores import revision
 
+from plait.model.codec import encode
+from plait.model.entities import Health
 from plait.model.policy import Action, Direction
+from plait.store import keys
+from plait.store.api import Put
 
 WEB, HTTP = {"app": "web"}, [("TCP", 8080)]
 
@@ -122,6 +126,27 @@ async def test_no_step_of_a_change_allows_more_than_the_old_or_the_new_state(wor
     assert all(each == {"shop/web"} for each in steps)
 
 
+async def test_a_replaced_group_stays_until_the_host_has_moved_its_pod(world):
+    await world.start(pod("shop/web", "h1"))
+    world.apply(policy("shop/web", {}, ingress=[]))
+    await world.sync()
+    old, place = [await world.intent.groups.get(each) for each in ("k8s.shop.web", "k8s.shop")]
+    confirming = Health(host="h1", barriers=((place.id, 2**60),))
+    await world.store.commit((), [Put(keys.health("h1"), encode(confirming))])
+    awaited = set()
+
+    async def note():
+        if old.id in {each.id for each in await world.intent.groups.list()}:
+            awaited.update((await world.intent.groups.get(place.id)).awaited)
+
+    world.store.before_commit = note
+    world.apply(policy("shop/web", {}, ingress=[{}]))
+    await world.sync()
+    port = await world.intent.ports.get("web.shop")
+    assert awaited == {(port.id, port.groups)}
+    assert old.id not in {each.id for each in await world.intent.groups.list()}
+
+
 async def test_a_pod_stays_disabled_until_the_watch_has_the_newest_policies(world):
     port = await world.start(pod("shop/web", "h1", labels=WEB))
     world.unseen = [policy("shop/closed", {}, ingress=[])]
@@ -219,6 +244,24 @@ async def test_only_the_label_plait_group_selects_a_security_group(world):
         ("ingress-1", group.id),
         ("ingress-2", None),
     ]
+
+
+async def test_a_namespace_can_t_pose_as_a_security_group(world):
+    await world.intent.groups.create("billing")
+    world.apply(namespace("other", **{"plait/group": "billing"}))
+    for name in ("shop/web", "other/client"):
+        await world.start(pod(name, "h1"))
+    billing = {"namespaceSelector": {"matchLabels": {"plait/group": "billing"}}}
+    world.apply(policy("shop/web", {}, ingress=[{"from": [billing, pods_with(app="x")]}]))
+    await world.sync()
+    assert {each[0] for each in allowed(await world.read(), HTTP)} == {"shop/web"}
+
+
+async def test_an_exception_of_another_ip_version_is_refused_and_not_ignored(world):
+    await world.start(pod("shop/web", "h1"))
+    block = {"cidr": "192.0.2.0/24", "except": ["::ffff:192.0.2.4/128"]}
+    world.apply(policy("shop/web", {}, ingress=[{"from": [{"ipBlock": block}]}]))
+    assert "both IP versions" in (await world.sync())["NetworkPolicy shop/web"]
 
 
 @pytest.mark.parametrize("seed", range(sized(50, quick=5)))

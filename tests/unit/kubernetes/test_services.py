@@ -108,6 +108,12 @@ async def test_a_refused_service_is_removed_and_the_others_stay(world):
     assert [each.name for each in await world.intent.services.list()] == ["fine.shop.svc"]
 
 
+async def test_a_cluster_ip_with_leading_zeros_is_refused(world):
+    world.apply(web(address="10.96.0.080"), web("shop/fine", "10.96.0.81"))
+    assert "10.96.0.080" in (await world.sync())["Service shop/web"]
+    assert [each.name for each in await world.intent.services.list()] == ["fine.shop.svc"]
+
+
 async def test_pruning_a_project_leaves_the_objects_of_kubernetes(world):
     place = "n" * 63
     port = await world.start(pod("shop/a", "h1"))

@@ -38,6 +38,9 @@ class Groups:
     def own(self) -> list[Group]:
         return [each for each in self._round.mirror.all(Group) if each.name.startswith(names.OWN)]
 
+    def needed(self) -> set[str]:
+        return {*self.of_specs.values(), *self.of_namespaces.values()}
+
     async def remove_entries(self) -> None:
         for name, id in self.of_addresses.items():
             # The old rules of a pod hold until it is regrouped, so a group that is to go keeps its entries.
@@ -69,7 +72,7 @@ class Groups:
 
     async def tidy(self) -> None:
         """Delete the groups that are not needed, and pass their names on to their successors."""
-        needed = {*self.of_specs.values(), *self.of_namespaces.values()}
+        needed = self.needed()
         for group in self.own():
             if group.id not in needed:
                 with suppress(InUse, NotFound):  # A closed port or an operator's rule keeps it.

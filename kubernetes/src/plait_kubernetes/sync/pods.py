@@ -5,6 +5,8 @@ policies do.
 Rule 2: a new port is disabled and has no group. It is opened once the API server confirms the policies of its
 namespace, and the hosts obey the address groups that have or had its addresses.
 Rule 3: a port is closed if its pod is gone, or if any of its groups is refused.
+Rule 4: a replaced group is deleted after the hosts have moved its ports. An agent keeps a port in its old
+groups while it reads the new ones, and closes a port whose group is missing.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,7 +16,7 @@ import structlog
 
 from plait.intent import NotFound, Taken, closing
 from plait.intent.commit.transactions import in_flight
-from plait.intent.policy.barriers import wait_for_entries
+from plait.intent.policy.barriers import wait_for_entries, wait_for_members
 from plait.model.addresses import is_host_mac
 from plait.model.entities import Port
 from plait.model.policy import CLOSED, Group
@@ -58,6 +60,7 @@ class _Pods:
         await self._groups.add_entries()
         await self._rename()
         await self._open([each for each in self._ports if not each.groups and self._groups_of(each)])
+        await self._wait_until_moved()
         await self._groups.tidy()
 
     def _members(self) -> list[Member]:
@@ -118,6 +121,21 @@ class _Pods:
                 await self._intent.ports.set(port.id, groups=tuple(self._groups_of(port) or ()), enabled=True)
 
         await in_flight(ports, enable)
+
+    async def _wait_until_moved(self) -> None:
+        """Wait for the hosts of the ports that this round has taken out of a group which is to be deleted."""
+        unneeded = self._ours - self._groups.needed()
+        before = {each.id: unneeded.intersection(each.groups) for each in self._ports}
+        moved = [each for each in self._round.ports() if before.get(each.id, set()).difference(each.groups)]
+        if not moved:
+            return
+        # A pod is in its namespace's group before and after.
+        places = {*self._groups.of_namespaces.values()} & {group for each in moved for group in each.groups}
+        store, project = self._intent.store, self._intent.project
+        if late := await wait_for_members(
+            store, project, groups=sorted(places), ports=moved, timeout_s=CONFIRMED_WITHIN_S
+        ):
+            log.info("old groups are deleted without the confirmation of some hosts", hosts=sorted(late))
 
     async def _has_current_policies(self, namespace: str) -> bool:
         """Whether this round has the newest policies. Otherwise their watch begins another round."""

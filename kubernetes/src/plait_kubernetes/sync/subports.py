@@ -5,12 +5,15 @@ settings into a condition of the pod once it is open and up. The node's CNI plug
 """
 
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from zlib import crc32
 
 import msgspec
 
 from plait.intent import IntentError, NotFound, PortSpec
+from plait.intent.commit.transactions import in_flight
 from plait.model import checks
 from plait.model.entities import Port, Subnet
 from plait.model.segments import MAX_VLAN
@@ -30,7 +33,12 @@ async def create_subports(round: Round) -> None:
     await round.intent.ports.delete_all([port for key, port in subports.items() if key not in pods])
     for key, pod in pods.items():
         mac = macs.get(pod.spec.node_name)
-        if mac is not None and key not in subports and not pod.spec.host_network:
+        if mac is None or pod.spec.host_network:
+            continue
+        if any(port.host_port for each in pod.spec.containers for port in each.ports):
+            text = "a node that is a virtual machine serves no hostPort: send its clients to a Service"
+            round.refusals.append(Refusal(pod.ref, text, is_warning=True))
+        if key not in subports:
             with round.refusing(pod.ref, effect="it has no subport"):
                 await _create(round, pod, mac)
 
@@ -72,18 +80,21 @@ async def announce_subports(round: Round) -> None:
             and port.mac not in (pod.condition(SUBPORT) or "")
         ):
             waiting[port.parent].append((port, pod))
-    for of_parent in waiting.values():
-        # A machine that is switched off costs one wait, and not one for each of its pods.
-        with round.refusing(*(pod.ref for _, pod in of_parent), effect="it can't start"), suppress(NotFound):
-            statuses = await round.intent.ports.wait_all_up(
-                [port for port, _ in of_parent], timeout_s=_UP_WITHIN_S
-            )
-            for (port, pod), status in zip(of_parent, statuses, strict=True):
-                settings = msgspec.json.encode(_settings(round, port, status.mtu_bytes)).decode()
-                try:
-                    await round.api.set_condition(pod, SUBPORT, settings)
-                except ApiFailed as error:
-                    round.refusals.append(Refusal(pod.ref, f"its subport can't be announced: {error}"))
+    # A machine that is switched off costs one wait, and not one for each of its pods.
+    await in_flight(waiting.values(), partial(_announce, round))
+
+
+async def _announce(round: Round, of_parent: Sequence[tuple[Port, Pod]]) -> None:
+    with round.refusing(*(pod.ref for _, pod in of_parent), effect="it can't start"), suppress(NotFound):
+        statuses = await round.intent.ports.wait_all_up(
+            [port for port, _ in of_parent], timeout_s=_UP_WITHIN_S
+        )
+        for (port, pod), status in zip(of_parent, statuses, strict=True):
+            settings = msgspec.json.encode(_settings(round, port, status.mtu_bytes)).decode()
+            try:
+                await round.api.set_condition(pod, SUBPORT, settings)
+            except ApiFailed as error:
+                round.refusals.append(Refusal(pod.ref, f"its subport can't be announced: {error}"))
 
 
 def _settings(round: Round, port: Port, mtu_bytes: int | None) -> Subport:
