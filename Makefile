@@ -146,7 +146,7 @@ kernel:
 
 # plait-kubernetes with real kubelets (PYTEST_ARGS="-k everyday": some).
 kubernetes:
-	@scripts/setup $(LAB_TESTS) docker podman openssl:openssl
+	@scripts/setup $(LAB_TESTS) docker podman kernel openssl:openssl
 	@$(AS_ROOT) scripts/kubernetes $(PYTEST_ARGS)
 
 # plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
