@@ -29,7 +29,8 @@ def test_the_outside_routes_both_ip_versions_to_a_router_without_snat(cloud: Clo
         f"subnet create out6 --network outside --ip-version 6 --subnet-range {SUBNET_V6}"
         f" --gateway {GATEWAY_V6}",
         *INSIDE,
-        "subnet create in6 --network inside --ip-version 6 --subnet-range 2001:db8:6::/64",
+        "subnet create in6 --network inside --ip-version 6 --subnet-range 2001:db8:6::/64"
+        " --gateway 2001:db8:6::1",
         "router create edge",
         f"router set edge --external-gateway outside {fixed}",
         "router add subnet edge inside",
