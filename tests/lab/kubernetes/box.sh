@@ -6,6 +6,7 @@ name=$1 folder=$2 own=$3/$1
 
 mount -t tmpfs tmpfs "$3"
 mkdir -p "$own"/{etc,etc-work}
+[ ! -d "$folder/../package" ] || mount -t overlay overlay -o "lowerdir=$folder/../package/usr:/usr" /usr
 for each in /run /opt /var/lib /var/log /usr/lib/cni; do
     [ $each != /usr/lib/cni ] || cp $each/loopback "$own"
     mount -t tmpfs tmpfs $each

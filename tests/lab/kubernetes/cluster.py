@@ -34,6 +34,8 @@ SERVICES = "10.96.0.0/16", "fd00:96::/112"
 CLUSTER_DNS = "10.96.0.10"
 
 SLOWLY_S = 180
+PACKAGE = os.environ.get("PLAIT_PACKAGE")
+"""A Debian package from which the nodes run commands and controllers; the agents stay the lab's."""
 _CGROUPS = Path("/sys/fs/cgroup")
 _SYSTEMCTL = """#!/bin/sh
 [ "$1" = restart ] || exit 0
@@ -176,7 +178,9 @@ class Node:
 
     def _inside(self, command):
         # Without the caller's proxies and credentials.
-        path = f"{self.folder}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        path = (
+            f"{self.folder}/bin:{'/usr/bin' if PACKAGE else Path(sys.executable).parent}:{os.environ['PATH']}"
+        )
         settings = f"PATH={path}", "HOME=/run", "KUBECONFIG=/etc/kubernetes/admin.conf"
         namespaces = "--net", "--mount", "--uts", "--ipc", "--pid"
         environment = "env", "-i", *settings, f"PLAIT_SOCKET={self.host.agent_socket}"
@@ -213,6 +217,9 @@ class Cluster:
         (self.folder / "private").mkdir(parents=True)
         self._write_credentials()
         _write_pause(self.folder)
+        if PACKAGE:
+            run(("dpkg-deb", "--extract", PACKAGE, str(self.folder / "package")))
+            run(("/usr/bin/python3", "-m", "compileall", "-q", str(self.folder / "package")))
         for node in self.nodes.values():
             node.start_box()
         local = "http://127.0.0.1"

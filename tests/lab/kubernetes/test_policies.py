@@ -80,7 +80,9 @@ def _serve(server):
         server.accept()[0].close()
 
 
-def test_random_policies_allow_exactly_what_the_judge_says(lab, cluster, namespace, tmp_path):
+@pytest.mark.parametrize("first", range(0, SETS, 50))
+def test_random_policies_allow_exactly_what_the_judge_says(lab, cluster, namespace, tmp_path, first):
+    seeds = range(first + 1, min(first + 50, SETS) + 1)
     world = judge.World([namespace() for _ in range(3)])
     for place in world.places:
         cluster.kubectl("label", "namespace", place, f"ns={place}")
@@ -93,7 +95,7 @@ def test_random_policies_allow_exactly_what_the_judge_says(lab, cluster, namespa
         for address in addresses[destination]
         for traffic in judge.TRAFFIC
     }
-    allowed, denied, before = world.allowed(range(1, SETS + 1), tmp_path), 0, []
+    allowed, denied, before = world.allowed(seeds, tmp_path), 0, []
     with ExitStack() as stack:
         servers = Servers(stack, [lab.provider.far, *(each.netns for each in pods.values())])
         for seed, connections in allowed.items():
@@ -114,8 +116,8 @@ def test_random_policies_allow_exactly_what_the_judge_says(lab, cluster, namespa
             )
             assert (leaked, blocked) == ([], []), f"seed {seed}: {wanted}"
             denied += len(attempts) - len(awaited)
-    print(f"{SETS} sets: {SETS * len(attempts)} connections, {denied} of them denied")
-    assert 0.1 < denied / (SETS * len(attempts)) < 0.9
+    print(f"{len(seeds)} sets: {len(seeds) * len(attempts)} connections, {denied} of them denied")
+    assert 0.1 < denied / (len(seeds) * len(attempts)) < 0.9
 
 
 def test_the_first_connection_of_an_init_container_obeys_its_policies(cluster, namespace):
