@@ -78,13 +78,13 @@ def leave(
         way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
     elif reason := _not_served(stored, router, sender, source):
         way = (sender.host or "", "", "", reason)
+    elif _is_translated_to_ours(stored, gateway, sender, source, target):
+        way = _by_own_host(stored, sender, external, source)
     elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
         host, _, _, reason = _by_gateway_host(stored, gateway, router, sender, source)
         way = (host, source, _ROUTED, reason)
         note = _uncertainty(stored, gateway, router, sender)
         leaving = replace(leaving, condition=route_back(stored, router, sender, source), note=note)
-    elif gateway.is_routed(source) and _is_ours(stored, external, target):
-        way = _by_own_host(stored, sender, external, source)
     elif gateway.is_routed(source):
         way = (sender.host or "", source, _ROUTED, _unannounced(stored, sender, source))
         leaving = replace(leaving, condition=route_back(stored, router, sender, source))
@@ -169,6 +169,16 @@ def _not_served(stored: Stored, router: Router, sender: Port, source: str) -> st
         return ""
     way_out = f"'plait router route add {router.name} PREFIX --next-hop ADDRESS' adds one"
     return f"router {router.name!r} has no route back to {source}: {way_out}"
+
+
+def _is_translated_to_ours(
+    stored: Stored, gateway: RouterGateway, sender: Port, source: str, target: str
+) -> bool:
+    """Whether the sender's host translates routed IPv6. Beside gateway hosts it may lack an address."""
+    external = stored.networks[gateway.network]
+    if ":" not in source or not gateway.is_routed(source) or not _is_ours(stored, external, target):
+        return False
+    return not gateway.hosts or not _by_own_host(stored, sender, external, source)[-1]
 
 
 def _needs_gateway_host(
