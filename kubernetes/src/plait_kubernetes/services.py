@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
-from plait.intent import BackendSpec
 from plait.intent.external.publishing import PortNumber
+from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port

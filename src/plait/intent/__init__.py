@@ -22,13 +22,11 @@ Imports go down this list only; `make lint` holds that.
 from plait.intent.errors import Ambiguous, Clash, Full, IntentError, InUse, NotFound, NotUp, Stale, Taken
 from plait.intent.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
-from plait.intent.services.backend_spec import BackendSpec
 from plait.store import keys
 from plait.store.api import Store
 
 __all__ = [
     "Ambiguous",
-    "BackendSpec",
     "Clash",
     "Full",
     "InUse",

@@ -9,8 +9,8 @@ from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
 from tests.lab.host_uplink.servers import Seen, ask, is_silent, serving
 from tests.lab.host_uplink.test_traffic import FAR, FRAGMENTED
 
-from plait.intent import BackendSpec
 from plait.intent.external.publishing import PortNumber
+from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.lab.answering import client_socket
 from plait.lab.waiting import wait_until

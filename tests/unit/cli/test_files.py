@@ -30,7 +30,7 @@ network set web --import-target 65000:10 --export-target 65000:20
 network create vault --internal --reach ask
 network set vault --disabled
 network create out --physical office --vlan 7 --subnet 192.0.2.0/24
-network create racks --segment a/1 --segment b/2
+network create racks --segment a/1 --segment b/2 --vrf campus
 subnet create 10.7.0.0/24 --network racks --physical a --no-gateway --no-dhcp
 subnet create fd00::/64 --network web --ipv6-mode slaac --option 59=text:boot
 subnet create 10.0.0.0/24 --network web --name v4 --title Süd --pool 10.0.0.10-10.0.0.99 --lease 600
@@ -61,6 +61,8 @@ port create a --network web --host h1 --device eth1 --group web --address-pair 1
 port set a --multicast 239.1.1.1 --hostname box --alias www --option 66=text:boot
 port create b --network web --parent a --vlan 5 --no-port-security --disabled
 port create bare --network web --no-address
+port create switch --network web --no-port-security --unknown-addresses
+subnet create 10.8.0.0/24 --network vault --gateway-port
 metadata set a --user-data {folder}/data --ssh-key {folder}/key --instance i-1 --tenant t-1
 group create named --container shop/web --restrict-dns --egress deny
 rule add named --egress --domain *.example.com --protocol tcp --port 443
@@ -144,7 +146,8 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     }
     of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
     of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
-    of_engines |= {"is_declared", "containers"}  # Of HTTP routes; those of groups are set above.
+    of_engines |= {"is_declared", "containers", "other_ports"}  # Of HTTP routes; groups' are set above.
+    of_engines |= {"pod"}
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 

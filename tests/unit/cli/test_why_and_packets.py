@@ -181,7 +181,10 @@ def provider(world):
 def test_rules_decide_between_provider_networks(provider) -> None:
     answer, _ = fails(provider, "p1", "p2", "--port", "80")
     assert answer["reason"].startswith("security group 'servers' denies traffic")
-    assert answer["notes"] == ["it comes in from outside, where its sender is a member of no security group"]
+    assert answer["notes"] == [
+        "it comes in from outside, where its sender is a member of no security group",
+        "members count between physical networks with the same --vrf, unless subnets overlap",
+    ]
     provider.ok("rule", "add", "servers", "--cidr", "10.161.0.0/24")
     answer, _ = may_pass(provider, "p1", "p2", "--port", "80")
     assert answer["conditions"] == ["routers outside join the networks 'vlan1' and 'vlan2'"]

@@ -7,10 +7,11 @@ from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
 
-from plait.intent import BackendSpec, IntentError, NotFound
+from plait.intent import IntentError, NotFound
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
+from plait.intent.services.backend_spec import BackendSpec
 from plait.model.entities import Subnet
 from plait.model.external import Publication
 from plait.model.services import Backend, Service

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from plait.intent import BackendSpec, Intent, PortSpec, audit
+from plait.intent import Intent, PortSpec, audit
 from plait.intent.errors import Full, IntentError, InUse, NotFound, Taken
-from plait.intent.services.backend_spec import MAX_USES
+from plait.intent.services.backend_spec import MAX_USES, BackendSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_health, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import encode
