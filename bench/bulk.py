@@ -29,7 +29,7 @@ from frame.record import Record
 from peers.ovn import Ovn, missing, ovn
 
 GOAL = 5.0
-PLAIT, OVN = "Plait, etcd", "OVN 23.03"
+PLAIT, OVN = "Plait, etcd", "OVN"
 _numbers = count(1)
 
 
@@ -76,18 +76,18 @@ def local_s(contender: Contender, ports: int) -> dict[str, float]:
 
 
 def measure(record: Record, kind: str, ports: int, runs: int, *, with_ovn: bool) -> None:
-    whose = (PLAIT, OVN) if with_ovn else (PLAIT,)
-    took: dict[str, list[dict[str, float]]] = {who: [] for who in whose}
+    took: dict[str, list[dict[str, float]]] = {}
     for _ in range(runs):
-        for who in whose:
+        for who in (PLAIT, OVN) if with_ovn else (PLAIT,):
             with fresh(who) as contender:
-                took[who].append((far_s if kind == "far" else local_s)(contender, ports))
+                steps = (far_s if kind == "far" else local_s)(contender, ports)
+                took.setdefault(contender.name, []).append(steps)
     at = f"{ports:,} {kind} ports"
     for who, each in took.items():
         for step in each[0]:
             record.add(f"bulk, until {step}", [steps[step] for steps in each], who=who, at=at, unit="s")
     if with_ovn:
-        medians = [statistics.median(steps["confirmed"] for steps in took[who]) for who in whose]
+        medians = [statistics.median(steps["confirmed"] for steps in each) for each in took.values()]
         goal = at_least(GOAL) if kind == "far" else None
         record.add("bulk, faster than OVN", [medians[1] / medians[0]], at=at, unit="×", goal=goal)
 

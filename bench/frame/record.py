@@ -88,7 +88,7 @@ def machine() -> str:
     model = _first("/proc/cpuinfo", "model name")
     memory = int(_first("/proc/meminfo", "MemTotal").split()[0]) / 1024**2
     versions = [f"Linux {platform.release()}", f"Python {platform.python_version()}"]
-    for tool, name in (("ovs-vswitchd", "Open vSwitch"), ("etcd", "etcd"), ("ovn-northd", "OVN")):
+    for tool, name in (("ovs-vswitchd", "Open vSwitch"), ("etcd", "etcd")):
         if shutil.which(tool):
             first = subprocess.run([tool, "--version"], capture_output=True, text=True, check=False).stdout
             versions.append(f"{name} {first.splitlines()[0].split()[-1]}")

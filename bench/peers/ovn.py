@@ -4,20 +4,19 @@ The management system talks to the northbound database over an open connection, 
 plugs devices by the host's own database: no command is started in what is measured. Hosts of background ports
 are chassis that exist in the southbound database alone; their ports are bound there, as if they were up.
 
-Needs `ovn-northd` and `ovn-controller` (`apt-get install ovn-central ovn-host`).
 Source: ovn-architecture(7), ovn-nb(5), ovn-sb(5), ovn-controller(8).
 """
 
-import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from tests.support.daemons.ovn import LabOvn
+from tests.support.daemons.ovn import LabOvn, root, version
 
 from frame import plan
 from peers.rows import Operation, Rows, add, insert, named, plug, raise_by_one, take, unplug
 from plait.lab.endpoint import Endpoint
+from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.net.vswitch.types import PortIo
@@ -29,10 +28,12 @@ MTU_BYTES = 1442
 
 
 def missing() -> str:
-    """Return what to install before OVN can be measured; empty when it is there."""
-    tools = ("ovn-northd", "ovn-controller", "ovn-nbctl", "ovn-sbctl")
-    lacks = [tool for tool in tools if not shutil.which(tool)]
-    return f"{', '.join(lacks)} not found: apt-get install ovn-central ovn-host" if lacks else ""
+    """Return why OVN can't be measured; empty when it can."""
+    try:
+        root()
+    except LabError as error:
+        return str(error)
+    return ""
 
 
 class Ovn:
@@ -40,7 +41,7 @@ class Ovn:
 
     def __init__(self, lab: Lab, *, monitor_all: bool) -> None:
         self.lab = lab
-        self.name = "OVN 23.03" + (", monitor-all" if monitor_all else "")
+        self.name = f"OVN {version()}" + (", monitor-all" if monitor_all else "")
         self._have = 0
         self._stands = False
         self.daemons = LabOvn(lab, monitor_all=monitor_all)

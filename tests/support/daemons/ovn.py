@@ -1,9 +1,11 @@
 """OVN in a lab: its databases and ovn-northd beside the hosts, and ovn-controller on each of them.
 
-Needs `ovn-northd` and `ovn-controller` (`apt-get install ovn-central ovn-host`).
+It is the newest release that can be had, which `scripts/ovn` unpacks.
 Source: ovn-architecture(7), ovn-controller(8).
 """
 
+import subprocess
+from functools import cache
 from pathlib import Path
 
 from plait.lab.errors import LabError
@@ -13,10 +15,28 @@ from plait.lab.processes import Process, spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 
-SCHEMAS = Path("/usr/share/ovn")
+UNPACK = Path(__file__).parents[3] / "scripts" / "ovn"
 SB_PORT = 6642
 PROBE_MS = 180_000
 """The default of 5 s is too short for a busy machine: a connection that is cut is built up from nothing."""
+
+
+@cache
+def root() -> Path:
+    """Return the folder in which OVN is unpacked. The first call in a checkout downloads it."""
+    done = subprocess.run([UNPACK], capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise LabError(f"OVN can't be unpacked: {done.stderr.strip()}; run scripts/ovn as root")
+    return Path(done.stdout.strip())
+
+
+def program(name: str) -> str:
+    return str(root() / "run" / name)
+
+
+def version() -> str:
+    """Return the version as ovn-northd prints it, such as 26.03.1."""
+    return run((program("ovn-northd"), "--version")).split()[1]
 
 
 class LabOvn:
@@ -42,7 +62,7 @@ class LabOvn:
         directory = {f"OVN_{what}DIR": str(host.switch.rundir) for what in ("RUN", "LOG", "SYSCONF")}
         log = host.switch.rundir / "ovn-controller.log"
         spawn(
-            ["ovn-controller", f"unix:{host.switch.db_socket}", "-vconsole:off", "-vsyslog:off",
+            [program("ovn-controller"), f"unix:{host.switch.db_socket}", "-vconsole:off", "-vsyslog:off",
              f"--log-file={log}"],
             name=_controller(host),
             journal=self._lab.journal.path,
@@ -59,7 +79,7 @@ class LabOvn:
         """Have it end as its service does: it removes its tunnels."""
         process = self._controller_of(host)
         socket = host.switch.rundir / f"ovn-controller.{process.id.pid}.ctl"
-        run(("ovn-appctl", f"--target={socket}", "exit"))
+        run((program("ovn-appctl"), f"--target={socket}", "exit"))
         if not process.id.wait_gone(20):
             raise LabError(f"ovn-controller of {host.name} does not end: see its log in {socket.parent}")
 
@@ -71,13 +91,14 @@ class LabOvn:
 
     def _start_central(self) -> None:
         self._directory.mkdir()
-        for socket, database, root in (
+        for socket, database, table in (
             (self.north, "OVN_Northbound", "NB"),
             (self.south, "OVN_Southbound", "SB"),
         ):
             file = socket.with_suffix(".db")
-            run(("ovsdb-tool", "create", str(file), str(SCHEMAS / f"ovn-{socket.stem}.ovsschema")))
-            remotes = (f"--remote=punix:{socket}", f"--remote=db:{database},{root}_Global,connections")
+            schema = root() / "usr/share/ovn" / f"ovn-{socket.stem}.ovsschema"
+            run((program("ovsdb-tool"), "create", str(file), str(schema)))
+            remotes = (f"--remote=punix:{socket}", f"--remote=db:{database},{table}_Global,connections")
             self._spawn(f"ovsdb-{socket.stem}", "ovsdb-server", str(file), *remotes)
             wait_until(socket.exists, f"ovsdb-server opens {socket}")
         databases = f"--ovnnb-db=unix:{self.north}", f"--ovnsb-db=unix:{self.south}"
@@ -117,7 +138,7 @@ class LabOvn:
         log = self._directory / f"{name}.log"
         control = f"--unixctl={self._directory}/{name}.ctl"
         spawn(
-            [command, *arguments, "-vconsole:off", "-vsyslog:off", f"--log-file={log}", control],
+            [program(command), *arguments, "-vconsole:off", "-vsyslog:off", f"--log-file={log}", control],
             name=name,
             journal=self._lab.journal.path,
             log=log.with_suffix(".out"),
@@ -125,8 +146,8 @@ class LabOvn:
             env=self._env,
         )
 
-    def _ctl(self, *command: str) -> str:
-        return run(command, env=self._env)
+    def _ctl(self, command: str, *arguments: str) -> str:
+        return run((program(command), *arguments), env=self._env)
 
 
 def _controller(host: LabHost) -> str:
