@@ -1,10 +1,14 @@
-"""The operations and messages that bulk work costs on etcd."""
+"""The operations and messages that bulk work and commands cost on etcd."""
 
 import asyncio
+import json
 import subprocess
 import sys
 from contextlib import aclosing
 
+from tests.support.daemons.etcd import EtcdServer
+
+from plait.lab.recipes import ServerTls
 from plait.store.api import ABSENT, Committed, Conflict, KeyAt, Put, Revision
 from plait.store.etcd.driver import EtcdStore
 
@@ -21,6 +25,31 @@ async def write(endpoint, commits, *prefixes):
 
 asyncio.run(write(*sys.argv[1:]))
 """
+
+STATUS = """
+import json, ssl, sys
+from plait.cli.main import run
+from plait.store.etcd import client
+
+costs, unary = [], client.unary
+client.unary = lambda endpoint, method, *rest: costs.append(method.path) or unary(endpoint, method, *rest)
+ssl.SSLContext.load_default_certs = lambda *_: costs.append("system's CAs")
+assert run(["--store", sys.argv[1], "status"]) == 3
+print(json.dumps([costs, list(sys.modules)]), file=sys.stderr)
+"""
+
+
+def test_status_makes_few_requests_and_imports_no_unused_library(tmp_path, authority):
+    server = EtcdServer(tmp_path / "etcd", tls=ServerTls(*authority.issue("server")))
+    server.start()
+    try:
+        command = [sys.executable, "-c", STATUS, f"{server.url}?ca={authority.ca}"]
+        costs, modules = json.loads(subprocess.run(command, capture_output=True, check=True).stderr)
+    finally:
+        server.kill()
+    assert "system's CAs" not in costs
+    assert len(costs) <= 11, costs
+    assert {"structlog", "google.protobuf.text_format"}.isdisjoint(modules)
 
 
 async def test_a_large_commit_carries_reads_only_after_a_conflict(server, opened):

@@ -39,6 +39,7 @@ from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import reread
 from plait.store.identity import HeldHost
+from plait.store.shared_reads import SharedReads
 
 SETTLE_S = 3.0
 NO_HOST = Problem(
@@ -225,13 +226,22 @@ class Overview(msgspec.Struct, frozen=True):
 
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
-    held = {each.host: each for each in await held_hosts(store)}
-    known = await host_states(store)
+    shared = SharedReads(store)
+    (holding, known, (floating, published), of_admission, reported), of_features = await asyncio.gather(
+        asyncio.gather(
+            held_hosts(shared),
+            host_states(shared),
+            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS]),
+            admission_problems(shared),
+            reported_problems(shared),
+        ),
+        asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
+    )
+    held = {each.host: each for each in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         each.host.name: each for each in known
     }
     ports = await bound_ports(store)
-    floating, published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
     of_objects = (
         *await group_problems(store, known),
         *await service_problems(store, known, ports),
@@ -242,12 +252,8 @@ async def overview(store: Store) -> Overview:
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
-        of_features=tuple([each for read in _OF_FEATURES for each in await read(store)]),
-        others=(
-            *sorted(of_objects, key=_order),
-            *await admission_problems(store),
-            *await reported_problems(store),
-        ),
+        of_features=tuple(each for found in of_features for each in found),
+        others=(*sorted(of_objects, key=_order), *of_admission, *reported),
     )
 
 

@@ -14,9 +14,10 @@ import re
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
+
+import msgspec
 
 from plait.input_file import load_key_pair, pem_file, read_key_pair, read_pem
 from plait.retry import Retry
@@ -65,8 +66,7 @@ Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 
 
-@dataclass(frozen=True, slots=True)
-class Method(Generic[Q, A]):
+class Method(msgspec.Struct, Generic[Q, A], frozen=True):
     """A method of an etcd service, by its path on the wire."""
 
     path: str
@@ -91,8 +91,7 @@ OLDEST = (3, 4)
 that changes would be taken for another watch's, or be lost."""
 
 
-@dataclass(frozen=True, slots=True)
-class Tls:
+class Tls(msgspec.Struct, frozen=True):
     """PEM files: the CA of the servers' certificates (default: known ones), and this client's own."""
 
     ca: Path | None = None
@@ -100,12 +99,14 @@ class Tls:
     key: Path | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Login:
+class Login(msgspec.Struct, frozen=True):
     """A user of etcd; the password shows in no repr, and so in no log."""
 
     user: str
-    password: str = field(repr=False)
+    password: str
+
+    def __repr__(self) -> str:
+        return f"Login(user={self.user!r})"
 
 
 class Endpoint:
@@ -426,10 +427,12 @@ def _tls_context(tls: Tls) -> ssl.SSLContext:
     """Raises StoreError for files that can't be read or used: gRPC would only report a failed handshake."""
     if (tls.cert is None) != (tls.key is None):
         raise StoreError("etcd with TLS: cert and key belong together: name both, or none")
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     at = tls.ca
     try:
-        if tls.ca is not None:
+        if tls.ca is None:
+            context.load_default_certs()
+        else:
             with pem_file(tls.ca) as ca:
                 context.load_verify_locations(ca)
         at = tls.cert

@@ -36,9 +36,6 @@ log = structlog.get_logger("plait.store")
 RECORD = "plait/history"
 """Outside of what Plait's programs read and watch as a whole."""
 
-HISTORY_S = 3600.0
-"""How long history is kept. A watch that was cut off for longer begins with a new snapshot."""
-
 STEPS = 30
 _LEFT_TO_OTHERS = 12 * STEPS
 _LONGEST_STEP = 1.25

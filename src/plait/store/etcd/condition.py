@@ -30,7 +30,8 @@ TIMEOUT_S = 2.0
 
 _ANY_REFUSAL = ""
 """Some servers answer only administrators."""
-_QUOTA = b"etcd_server_quota_backend_bytes "
+_METRICS_BYTES = 4 << 20
+_QUOTA = b"\netcd_server_quota_backend_bytes "
 
 
 class Database(msgspec.Struct, frozen=True):
@@ -131,16 +132,15 @@ def _alarm(alarm: pb.AlarmMember) -> str:
 async def _quota_bytes(member: EtcdClient) -> int | None:
     """The quota in the member's metrics, for etcd before 3.6; None if they can't be read."""
     host, _, port = member.addresses[0].rpartition(":")
-    with suppress(OSError, ValueError):
+    with suppress(OSError, ValueError, EOFError, asyncio.LimitOverrunError):
         async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_connection(
-                host.strip("[]"), int(port), ssl=member.tls_context
+                host.strip("[]"), int(port), ssl=member.tls_context, limit=_METRICS_BYTES
             )
             try:
                 writer.write(f"GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
-                async for line in reader:
-                    if line.startswith(_QUOTA):
-                        return int(float(line.removeprefix(_QUOTA)))
+                await reader.readuntil(_QUOTA)
+                return int(float(await reader.readline()))
             finally:
                 writer.close()
     return None

@@ -36,7 +36,6 @@ from plait.store.etcd.client import (
     Tls,
 )
 from plait.store.etcd.combining import Combiner
-from plait.store.etcd.compaction import HISTORY_S, Compaction
 from plait.store.etcd.condition import EtcdCondition
 from plait.store.etcd.errors import expecting
 from plait.store.etcd.pb import etcd_pb2 as pb
@@ -49,6 +48,9 @@ from plait.store.url import address_of, password_of
 
 TIMEOUT_S = 5.0
 """How long a request may take, with every endpoint tried, before the store counts as unavailable."""
+
+HISTORY_S = 3600.0
+"""How long history is kept. A watch that was cut off for longer begins with a new snapshot."""
 
 FEW_COMPARES = 32
 """A commit with more is first sent without the reads that explain a conflict, and again with them if it
@@ -84,12 +86,7 @@ class EtcdStore(Driver):
         self._watches = EtcdWatches(self._client, patience_s=patience_s, buffer_bytes=buffer_bytes)
         self._combiner = Combiner(self._client, self._transact)
         self._condition = EtcdCondition(self._client)
-        self._compaction = Compaction(
-            self,
-            is_gone=lambda revision: is_compacted(self._client, revision),
-            is_crowded=self._condition.is_crowded,
-            history_s=history_s,
-        )
+        self._history_s = history_s
         self._compacting: asyncio.Task[None] | None = None
         self._closed = False
 
@@ -150,8 +147,16 @@ class EtcdStore(Driver):
         check_ttl(ttl_s)
         self._check_open()
         if self._compacting is None:
-            # Only clients with a lease compact: commands end too soon.
-            self._compacting = asyncio.create_task(self._compaction.run())
+            # Only clients with a lease compact: commands end too soon, and start faster without a log.
+            from plait.store.etcd.compaction import Compaction
+
+            compaction = Compaction(
+                self,
+                is_gone=lambda revision: is_compacted(self._client, revision),
+                is_crowded=self._condition.is_crowded,
+                history_s=self._history_s,
+            )
+            self._compacting = asyncio.create_task(compaction.run())
         # A lease whose answer was lost expires by itself, so the request may be repeated.
         return LeaseId((await self._client.ask(GRANT, pb.LeaseGrantRequest(TTL=math.ceil(ttl_s)))).ID)
 

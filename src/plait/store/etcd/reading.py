@@ -11,7 +11,8 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from plait.store.api import Item, Revision, Snapshot
 from plait.store.etcd.client import TXN, EtcdClient
@@ -42,8 +43,7 @@ _RANGES_AT_ONCE = 20
 subnets that a router is on is read whole."""
 
 
-@dataclass(slots=True)
-class _Piece:
+class _Piece(msgspec.Struct):
     """The keys before `end` that have their first `shared` bytes in common.
 
     `until`: how many keys of the prefix have been read once this piece is.
