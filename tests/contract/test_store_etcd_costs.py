@@ -7,9 +7,11 @@ import sys
 from contextlib import aclosing
 
 from tests.support.daemons.etcd import EtcdServer
+from tests.support.stores import FaultyStore
 
+from plait.agent.feeds.known_store import KnownStore
 from plait.lab.recipes import ServerTls
-from plait.store.api import ABSENT, Committed, Conflict, KeyAt, Put, Revision
+from plait.store.api import ABSENT, Committed, Conflict, Delete, KeyAt, Put, Revision
 from plait.store.etcd.driver import EtcdStore
 
 WRITER = """
@@ -69,6 +71,28 @@ async def test_a_large_commit_carries_reads_only_after_a_conflict(server, opened
         assert await store.commit(compares, [Put("k7", b"second")]) == Conflict((absent[7],))
     assert reads == [0, 0, 100, 10]
     assert (await store.get(["k7"])).items["k7"].value == b"first"
+
+
+async def test_hosts_that_are_lost_together_cost_an_agent_a_few_reads(server, opened):
+    etcd = opened(EtcdStore([server.endpoint]))
+    counted, names = FaultyStore(etcd), [f"hosts/{number}" for number in range(100)]
+    store = KnownStore(counted, "h1", boot="", needed_keys=list)
+    await store.commit([], [Put(name, b"") for name in names])
+    async with (
+        aclosing(store.watch("hosts/", Revision(1))) as watch,
+        aclosing(etcd.watch("end", Revision(1))) as other,
+    ):
+        await anext(watch)
+        reads, end = counted.count("get"), asyncio.ensure_future(anext(other))
+        for name in names:
+            await etcd.commit([], [Delete(name)])
+        await etcd.commit([], [Put("end", b"")])
+        await end
+        removed = []
+        while len(removed) < len(names):
+            removed += [change.key for change in (await anext(watch)).changes]
+    assert removed == names
+    assert counted.count("get") - reads <= 10
 
 
 async def test_a_busy_client_receives_many_commits_in_one_message(server, opened):

@@ -68,7 +68,7 @@ class HostRecord(Part):
         if self._here is None or not self._arrival:
             return
         view = self._engine.view
-        others = [each for each in view.all(LiveHost) if each.name != view.host]
+        others = view.host_variants.examples(without=view.host)
         vxlan_port = self._arrival.get(Transport.VXLAN, Transport.VXLAN.standard_port)
         geneve_port = self._arrival.get(Transport.GENEVE, Transport.GENEVE.standard_port)
         sends_also_to = other_ports(self._arrival, others)
@@ -130,10 +130,13 @@ class HostFailures(Part):
 
     def _is_next(self, host: str) -> bool:
         """Whether this host follows `host`; those outside of the cluster have no agent, and no version."""
-        living = {
-            each.name for each in self._engine.view.all(LiveHost) if each.version and not each.is_unattended
-        }
-        if host in living:
+        view = self._engine.view
+        if _has_agent(view.get(LiveHost, host)) or not _has_agent(view.get(LiveHost, view.host)):
             return False
-        behind = [name for name in living if name > host]
-        return min(behind or living, default="") == self._engine.view.host
+        own = view.host < host, view.host
+        # Most hosts find an earlier one after a few steps.
+        return not any((each.name < host, each.name) < own for each in view.all(LiveHost) if _has_agent(each))
+
+
+def _has_agent(host: LiveHost | None) -> bool:
+    return host is not None and bool(host.version) and not host.is_unattended

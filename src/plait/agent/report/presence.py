@@ -5,6 +5,9 @@ and writes all records under it again. It also restores a record that another cl
 clean stop leaves the host alive for `stopped_ttl_s`, because its switch still forwards; a host that shuts
 down leaves at once.
 
+A lease that has outlasted an outage is kept, and so are its records: every host reads each host's record, so
+writing them all again would cost the store a message for each pair of hosts.
+
 A name belongs to one agent. The store shows that it is taken: by a live record with another underlay address,
 and a health record, which only a running agent has. A second agent with the name logs this, waits, and writes
 nothing.
@@ -199,12 +202,25 @@ class Presence(Part):
             await note_silence(self._store, self._host, None)
         self.components.set(NAME, "ok")
         self._on_name(True)
-        lease = await self._lease.grant() if self._tenure is None else self._tenure.lease
-        self._written.clear()
+        lease = await self._renewed_lease() if self._tenure is None else self._tenure.lease
+        self._written = {
+            key: value
+            for key, value in self._written.items()
+            if found.get(key) == Item(value, self._revisions[key])
+        }
         self._revisions = {key: item.revision for key, item in found.items()}
         self._is_check_due = False
         self._wake.set()
         return lease
+
+    async def _renewed_lease(self) -> LeaseId:
+        """Return the former lease if it still lasts, or else a new one, which has no records yet."""
+        if self._lease.is_held:
+            with suppress(LeaseLost):
+                await self._lease.renew()
+                return self._lease.id
+        self._written.clear()
+        return await self._lease.grant()
 
     @property
     def _keys(self) -> tuple[str, ...]:

@@ -127,7 +127,8 @@ class TunnelPorts(Part):
 
     async def _make(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         existing = vswitch.tunnel_ofports()
-        wanted = needed(self._own, self._own_record, self._others, existing)
+        others = list(self._engine.view.host_variants.examples(without=self._engine.view.host))
+        wanted = needed(self._own, self._own_record, others, existing)
         if not self._engine.gate.is_open:
             wanted += existing.keys() - set(wanted)
         self._collectors.choose(
@@ -205,7 +206,8 @@ class TunnelPorts(Part):
         return arrival
 
     def _report_state(self) -> None:
-        problems = problem(self._refused, self._own, self._others), *self._collectors.problems
+        others = self._others if self._refused else ()
+        problems = problem(self._refused, self._own, others), *self._collectors.problems
         state = "; ".join(filter(None, problems)) or "ok"
         if state != self._state:
             self._state = state

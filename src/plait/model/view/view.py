@@ -33,6 +33,7 @@ from plait.model.segments import DirectLink
 from plait.model.services import Service
 from plait.model.topology import Route
 from plait.model.view.direct import usable_links
+from plait.model.view.host_variants import HostVariants
 from plait.model.view.indexes import Indexes, Members, holders, of_endpoint
 from plait.model.view.islands import Islands, joined_by, network_key
 from plait.model.view.kinds import view_kinds
@@ -79,6 +80,7 @@ class View:
         self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {type: {} for type in self._kinds}
         self._indexes = Indexes()
         self.topology = Islands(self._records[Router], self._indexes)
+        self.host_variants = HostVariants()
         self._room: dict[Transport, int | None] = dict.fromkeys(Transport)
         self.direct_links: Mapping[str, DirectLink] = {}
         self._direct_room: int | None = None
@@ -107,7 +109,9 @@ class View:
             is_switched = _is_enabled(before) != _is_enabled(change.value)
             endpoints = self._endpoints_of(change) if is_switched or change.type is Number else {}
             if self._set(change, dirty):
-                hosts_differ |= change.type is LiveHost
+                if change.type is LiveHost:
+                    hosts_differ = True
+                    self.host_variants.replace(change.id, before, change.value)
                 rejoined.update(joined_by(before), joined_by(change.value))
                 if change.type is Network:
                     renamed.add(network_key(change.id))
@@ -215,8 +219,8 @@ class View:
                     dirty.add(Key("next hop", address))
 
     def _measure_room(self, dirty: set[Key]) -> None:
-        """Compute the largest packet that all live hosts' underlays carry; reads every host."""
-        unlike = {(host.underlay_mtu_bytes, host.vtep_is_v6): host for host in self.all(LiveHost)}.values()
+        """Compute the largest packet that all live hosts' underlays carry."""
+        unlike = list(self.host_variants.examples())
         for transport in Transport:
             room = min((host.room_bytes(transport) for host in unlike), default=None)
             if room is not None:
@@ -227,7 +231,8 @@ class View:
 
     def _find_direct_links(self, dirty: set[Key]) -> None:
         """Find the hosts that take part in the transport `direct`, and the largest packet between all."""
-        hosts = list(self.all(LiveHost))
+        has_links = any(host.direct is not None for host in self.host_variants.examples())
+        hosts = list(self.all(LiveHost)) if has_links else []
         before, links = self.direct_links, usable_links(hosts)
         self.direct_links = links
         dirty.update(

@@ -62,7 +62,8 @@ class _Watch:
         self.refused_login = False
         self.failure: StoreError | None = None
         self.wake = asyncio.Event()
-        self._batches: deque[tuple[Batch, int]] = deque()
+        self._unread: list[Change] = []
+        self._unread_up_to = after
         self._buffered_bytes = 0
         self._fragments: list[pb.Event] = []
 
@@ -97,24 +98,22 @@ class _Watch:
 
     def _keep(self, events: Sequence[pb.Event]) -> None:
         """Whole commits, ready to be read."""
-        changes = tuple(
+        changes = [
             Change(text(kv.key), None if event.type == _DELETE else kv.value)
             for event in events
             if (kv := event.kv).mod_revision > self.after
-        )
+        ]
         self.after = max(self.after, Revision(events[-1].kv.mod_revision))
         if changes:
-            size_bytes = sum(_CHANGE_BYTES + len(change.value or b"") for change in changes)
-            self._batches.append((Batch(self.after, changes), size_bytes))
-            self._buffered_bytes += size_bytes
+            self._unread += changes
+            self._unread_up_to = self.after
+            self._buffered_bytes += sum([_CHANGE_BYTES + len(change.value or b"") for change in changes])
             self.wake.set()
 
     def take(self) -> Batch | None:
-        if not self._batches:
-            return None
-        batch, size_bytes = self._batches.popleft()
-        self._buffered_bytes -= size_bytes
-        return batch
+        """Return all unread commits as one batch, because an agent reads the store after each removal."""
+        changes, self._unread, self._buffered_bytes = tuple(self._unread), [], 0
+        return Batch(self._unread_up_to, changes) if changes else None
 
     def is_full(self, limit_bytes: int) -> bool:
         return self._buffered_bytes > limit_bytes

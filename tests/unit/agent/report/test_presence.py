@@ -163,6 +163,24 @@ async def test_an_outage_is_waited_for_and_the_host_stands_again_afterwards() ->
         await until_stands(memory, keys.host("h1"), LIVE)
 
 
+async def test_a_lease_that_outlasts_an_outage_is_kept_and_the_host_record_is_not_written_again() -> None:
+    memory = Leases()
+    store = FaultyStore(memory)
+    present = presence(store)
+    failed = asyncio.Event()
+    store._check = lambda check=store._check: failed.set() or check()
+    async with running(present.run()):
+        await until_stands(memory, keys.host("h1"), LIVE)
+        store.lose()
+        failed.clear()
+        present.components.set("disk", "full")
+        await failed.wait()
+        store.find()
+        health = Health(host="h1", components=(("disk", "full"), (NAME, "ok")))
+        await until_stands(memory, keys.health("h1"), codec.encode(health))
+    assert (len(memory.granted), store.asked["commit", keys.host("h1")]) == (1, 1)
+
+
 async def test_the_second_agent_of_a_name_says_so_and_is_silent_until_the_first_is_gone() -> None:
     store = Leases()
     names: list[bool] = []
