@@ -162,6 +162,7 @@ class Driver:
             reaches=self.vtep.reaches,
             on_strangers=self._report_strangers,
             can_have_host_uplink=tenure is None,
+            read_additions=self.store.additions,
         )
         self.parts.add(self._hosts, self.intent, planes, self.reach)
 

@@ -161,6 +161,8 @@ class Engine:
     def change(self, changes: Iterable[Change]) -> None:
         """Apply changes to the view, compile them, save them, and inform the listeners."""
         changes = [*(changes := list(changes)), *self._removed_with_port(changes)]
+        if not changes:
+            return
         for change in changes:
             if change.type is Port:
                 self._note_time(change)

@@ -19,7 +19,7 @@ from plait.model.view.records import KeyKind
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import PlugRequest, Underlay
+from plait.net.vswitch.types import PlugFailure, PlugRequest, Underlay
 
 P = TypeVar("P", bound="Part")
 
@@ -111,15 +111,17 @@ class Part:
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
         """Use these devices of uplinks, which have these MTUs."""
 
-    async def replace_device(self, request: PlugRequest, attached: str | None) -> PlugRequest:
-        """Return the request with the device that the switch is to have; `attached`: that which it has.
+    async def replace_devices(
+        self, requests: Sequence[PlugRequest], attached: Callable[[str], str | None]
+    ) -> Sequence[PlugRequest | PlugFailure]:
+        """Return each request with the device that the switch is to have, or why it can't be met.
 
-        Raises LinkUnusable, OSError.
+        `attached` returns the device that the switch has for a port (id).
         """
-        return request
+        return requests
 
     def devices_for(self, device: str) -> Iterable[str]:
-        """Return the devices that `replace_device` may put in the place of a port's own."""
+        """Return the devices that `replace_devices` may put in the place of a port's own."""
         return ()
 
     async def unplugged(self, ports: Iterable[str]) -> None:

@@ -8,6 +8,7 @@ none of this is needed.
 Source: ip-sysctl (Documentation/networking/ip-sysctl.rst of the kernel).
 """
 
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -31,16 +32,28 @@ def seal(devices: Iterable[str]) -> dict[str, str]:
     """
     open_devices: dict[str, str] = {}
     for device in devices:
-        if not (_SYSCTL / "ipv4/conf" / device).is_dir():
-            continue
         for setting, value in SEALS.items():
-            path = _SYSCTL / setting.format(device)
+            path = f"{_SYSCTL}/{setting.format(device)}"
             try:
-                if path.read_text().strip() != value:
-                    path.write_text(value)
+                _set(path, value.encode())
             except FileNotFoundError:
-                # The kernel has no IPv6, or the device has just gone.
+                # The kernel has no IPv6, or there is no such device.
                 continue
             except OSError as error:
                 open_devices[device] = f"{path}: {error.strerror}"
     return open_devices
+
+
+def _set(path: str, value: bytes) -> None:
+    """Write a setting if it differs. Python's file objects would make five times as many system calls."""
+    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        if os.read(file, 16).strip() == value:
+            return
+    finally:
+        os.close(file)
+    file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.write(file, value)
+    finally:
+        os.close(file)

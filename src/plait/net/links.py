@@ -13,8 +13,10 @@ import ipaddress
 import os
 import socket
 import struct
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
@@ -81,6 +83,7 @@ class LinkState(msgspec.Struct, frozen=True):
     index: int
     kind: str
     leads_away: bool
+    mtu_bytes: int
 
 
 class Route(msgspec.Struct, frozen=True):
@@ -186,7 +189,7 @@ def make_tap(device: str, *, alias: str, owner: int | None = None) -> None:
     bring_up(device, alias)
 
 
-def bring_up(device: str, alias: str) -> None:
+def bring_up(device: str, alias: str, *, mtu_bytes: int | None = None) -> None:
     """Name the owner in the alias, and bring the host's end up: the host itself neither sends nor answers.
 
     Raises LinkUnusable; then the link is removed.
@@ -197,7 +200,8 @@ def bring_up(device: str, alias: str) -> None:
             raise OSError(errno.EPERM, unsealed[device])
         flags = _IFF_UP | _IFF_NOARP
         head = _LINK.pack(0, 0, socket.if_nametoindex(device), flags, flags)
-        request_change(_RTM_SETLINK, 0, head + _text(_IFLA_IFALIAS, alias))
+        mtu = b"" if mtu_bytes is None else attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
+        request_change(_RTM_SETLINK, 0, head + _text(_IFLA_IFALIAS, alias) + mtu)
 
     _or_remove(device, take)
 
@@ -330,26 +334,24 @@ def subscribe() -> socket.socket:
 
 def gone(changes: socket.socket) -> list[str]:
     """Return the devices removed since the last call. Raises OSError (ENOBUFS) if there were too many."""
-    names = []
-    with suppress(BlockingIOError):
-        while True:
-            for kind, body in messages(changes.recv(256 * 1024)):
-                # The kernel reports a device that leaves a bridge, too, in another address family.
-                if kind == _RTM_DELLINK and _LINK.unpack_from(body)[0] == socket.AF_UNSPEC:
-                    names.append(_name(dict(attributes(body[_LINK.size :]))))
-    return names
+    return [name for name, kind, _ in _notices(changes) if kind == _RTM_DELLINK]
 
 
 def changed(changes: socket.socket) -> dict[str, LinkState | None]:
     """Return devices that changed since the last call, None for removed ones. Raises OSError as `gone`."""
-    found: dict[str, LinkState | None] = {}
+    last = {name: (kind, body) for name, kind, body in _notices(changes)}
+    return {name: _state(body)[1] if kind == _RTM_NEWLINK else None for name, (kind, body) in last.items()}
+
+
+def _notices(changes: socket.socket) -> Iterator[tuple[str, int, bytes]]:
+    """Yield the device, type and body of each waiting notice."""
     with suppress(BlockingIOError):
         while True:
             for kind, body in messages(changes.recv(256 * 1024)):
+                # The kernel reports a device that leaves a bridge, too, in another address family.
                 if _LINK.unpack_from(body)[0] == socket.AF_UNSPEC:
-                    name, state = _state(body)
-                    found[name] = state if kind == _RTM_NEWLINK else None
-    return found
+                    named = (each for each in attributes(body[_LINK.size :]) if each[0] == _IFLA_IFNAME)
+                    yield _name(dict(islice(named, 1))), kind, body
 
 
 def set_up(
@@ -454,7 +456,8 @@ def _state(body: bytes) -> tuple[str, LinkState]:
     index = _LINK.unpack_from(body)[2]
     about = dict(attributes(fields.get(_IFLA_LINKINFO, b"")))
     kind = about.get(_IFLA_INFO_KIND, b"").rstrip(b"\0").decode(errors="replace")
-    return _name(fields), LinkState(index, kind, _IFLA_LINK_NETNSID in fields)
+    mtu_bytes = int.from_bytes(fields.get(_IFLA_MTU, b""), sys.byteorder)
+    return _name(fields), LinkState(index, kind, _IFLA_LINK_NETNSID in fields, mtu_bytes)
 
 
 def _name(fields: dict[int, bytes]) -> str:

@@ -8,6 +8,7 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 
 DUMP = 0x300
 CREATE, EXCLUSIVELY, REPLACE = 0x400, 0x200, 0x100
@@ -17,6 +18,9 @@ _HEADER = struct.Struct("=IHHII")  # nlmsghdr: length, type, flags, sequence, po
 _ATTRIBUTE = struct.Struct("=HH")  # nlattr: length, type
 _REQUEST, ACKNOWLEDGE = 0x1, 0x4
 _ERROR, _DONE = 2, 3
+_SO_RCVBUFFORCE = 33
+_NOTICES_BYTES = 8 << 20
+"""Unread notices of a socket. The kernel's default holds fewer than ten new veth pairs cause."""
 
 
 def request_change(kind: int, flags: int, body: bytes) -> None:
@@ -48,6 +52,8 @@ def ask(protocol: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int
 def join(protocol: int, *groups: int) -> socket.socket:
     """Return a socket that gets the notices of these multicast groups, and does not block. Raises OSError."""
     changes = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
+    with suppress(PermissionError):
+        changes.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _NOTICES_BYTES)
     changes.bind((0, sum(1 << group - 1 for group in groups)))
     return changes
 
@@ -62,10 +68,11 @@ def attribute(kind: int, value: bytes) -> bytes:
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield (type, value) of each attribute."""
-    while len(data) >= _ATTRIBUTE.size:
-        length, kind = _ATTRIBUTE.unpack_from(data)
-        yield kind, data[_ATTRIBUTE.size : length]
-        data = data[max(_aligned(length), _ATTRIBUTE.size) :]
+    at, header = 0, _ATTRIBUTE.size
+    while at + header <= len(data):
+        length, kind = _ATTRIBUTE.unpack_from(data, at)
+        yield kind, data[at + header : at + length]
+        at += _aligned(length) or header
 
 
 def messages(data: bytes) -> Iterator[tuple[int, bytes]]:

@@ -20,7 +20,7 @@ from plait.model.view.records import Change, Key
 from plait.reach.api import Interest
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, Living, living_hosts
 from plait.store.api import Store
-from plait.store.follow import Available, Unavailable
+from plait.store.follow import Available, ReadSnapshots, Unavailable
 from plait.store.view_loader import (
     GatewaysSource,
     GroupSource,
@@ -41,6 +41,7 @@ class IntentFeed(Part):
     dead, because packets to them would be lost, or leave unencrypted; `on_strangers` gets their names.
     `unwatched` returns the networks whose endpoints are looked up on demand instead of being watched.
     `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
+    `read_additions`: see `PrefixFollower`.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class IntentFeed(Part):
         reaches: Callable[[LiveHost], bool] = lambda host: not host.encryption,
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
         can_have_host_uplink: bool = False,
+        read_additions: ReadSnapshots | None = None,
     ) -> None:
         self._living = living or partial(living_hosts, store, assumed_alive=tuple(engine.view.all(LiveHost)))
         self._store = store
@@ -71,7 +73,13 @@ class IntentFeed(Part):
         self._decoder = ReportingDecoder(engine.faults)
         self._loader = ViewLoader(engine.view, AGENT_SOURCES, self._decoder)
         self._follower = PrefixFollower(
-            store, engine, self._loader, self._wanted, on_complete=self._recheck_ports, on_store=on_store
+            store,
+            engine,
+            self._loader,
+            self._wanted,
+            on_complete=self._recheck_ports,
+            on_store=on_store,
+            read_additions=read_additions or store.snapshots,
         )
         here = engine.view.host
         self._of_uplinks: tuple[SourceId, ...] = (

@@ -20,8 +20,17 @@ from plait.model.services import Backend
 from plait.model.view.records import Change
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
-from plait.store.follow import Available, Changes, Full, SharedSnapshots, Unavailable, follow, read_together
-from plait.store.view_loader import Items, Source, SourceId, ViewLoader
+from plait.store.follow import (
+    Available,
+    Changes,
+    Full,
+    ReadSnapshots,
+    SharedSnapshots,
+    Unavailable,
+    follow,
+    read_together,
+)
+from plait.store.view_loader import GroupSource, Items, NetworkSource, Source, SourceId, ViewLoader
 
 
 class PrefixFollower:
@@ -29,7 +38,7 @@ class PrefixFollower:
 
     `wanted` is called after every change and returns the sources to follow. `on_complete` gets the sources
     that the view has completely from now on. `on_store` gets "" when the store answers, or the reason of an
-    outage.
+    outage. `read_additions` reads prefixes of which the view has nothing (`KnownStore.additions`).
     """
 
     def __init__(
@@ -41,8 +50,10 @@ class PrefixFollower:
         *,
         on_complete: Callable[[list[Source]], None],
         on_store: Callable[[str], None],
+        read_additions: ReadSnapshots,
     ) -> None:
         self._store = store
+        self._read_additions = read_additions
         self._engine = engine
         self._loader = loader
         self._wanted = wanted
@@ -122,12 +133,17 @@ class PrefixFollower:
             self._engine.gate.wait_for(*fresh)
             self._incomplete |= fresh
             begin = [self._sources[name] for name in sorted(fresh)]
-            first = read_together(self._store.snapshots, (source.prefix for source in begin))
+            first = read_together(self._reader_of(begin), (source.prefix for source in begin))
             for source in begin:
                 following = self._follow_source(source, first[source.prefix])
                 self._tasks[source.name] = tasks.create_task(following, name=source.name)
             if left := self._sources.keys() - wanted:
                 self._leave(left)
+
+    def _reader_of(self, sources: Iterable[Source]) -> ReadSnapshots:
+        """Return the quicker way to read for networks and groups that are new to a complete view."""
+        are_objects = all(isinstance(source, NetworkSource | GroupSource) for source in sources)
+        return self._read_additions if are_objects and self._engine.gate.is_open else self._store.snapshots
 
     def _leave(self, names: set[str]) -> None:
         left = [self._sources.pop(name) for name in sorted(names)]

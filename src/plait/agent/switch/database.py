@@ -29,7 +29,6 @@ from plait.flows.zones import SPARE
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
 from plait.net.isolation import seal
-from plait.net.links import LinkUnusable
 from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
 from plait.net.vswitch.connection import Vswitch
@@ -344,6 +343,7 @@ class SwitchDatabase(Part):
         self._has_unflushed.clear()
         if not self._unflushed:
             return
+        changes = []
         for attachment, problem in (await self._zones.take_over(self._unflushed.values())).items():
             port = attachment.port
             if self._unflushed.get(port) != attachment:
@@ -354,7 +354,8 @@ class SwitchDatabase(Part):
                 continue
             del self._unflushed[port]
             self._flush_problems.pop(port, None)
-            self._engine.change([Change(Attachment, port, attachment)])
+            changes.append(Change(Attachment, port, attachment))
+        self._engine.change(changes)
         if self._unflushed:
             self._has_unflushed.set()
 
@@ -418,16 +419,13 @@ class SwitchDatabase(Part):
         self, vswitch: Vswitch, requests: Sequence[PlugRequest]
     ) -> tuple[list[PlugRequest], list[PlugFailure]]:
         """Return the requests with the devices that the switch is to have, and those that can't be met."""
-        led, failures, parts = [], [], self._parts.overriding(Part.replace_device)
-        for request in requests:
-            try:
-                replaced = request
-                for part in () if request.is_subport else parts:
-                    replaced = await part.replace_device(replaced, vswitch.device_of(request.port_id))
-                led.append(replaced)
-            except (OSError, LinkUnusable) as error:
-                failures.append(PlugFailure(request.port_id, request.device, str(error)))
-        return led, failures
+        led = [each for each in requests if not each.is_subport]
+        failures: list[PlugFailure] = []
+        for part in self._parts.overriding(Part.replace_devices):
+            outcomes = await part.replace_devices(led, vswitch.device_of)
+            led = [each for each in outcomes if isinstance(each, PlugRequest)]
+            failures += (each for each in outcomes if isinstance(each, PlugFailure))
+        return [*led, *(each for each in requests if each.is_subport)], failures
 
     async def _seal(self) -> None:
         """Isolate a device from the host's kernel, before it is plugged in or when it appears by itself."""

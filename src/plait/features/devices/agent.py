@@ -8,7 +8,7 @@ Rule 2: a host without devices runs no program, and has no timer.
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -65,15 +65,17 @@ class DeviceServer(Part):
     def allow_writes(self, is_allowed: bool) -> None:
         self._report.allow_writes(is_allowed)
 
-    async def replace_device(self, request: PlugRequest, attached: str | None) -> PlugRequest:
+    async def replace_devices(
+        self, requests: Sequence[PlugRequest], attached: Callable[[str], str | None]
+    ) -> Sequence[PlugRequest]:
         """Create a device's veth before the switch looks for it. `run` reports a failure, and tries again."""
-        if request.device.startswith(LINK_PREFIX):
+        for request in (each for each in requests if each.device.startswith(LINK_PREFIX)):
             async with self._namespace_lock:
                 with suppress(*UNUSABLE):
                     await to_its_end(partial(self._namespace.add_link, request.device))
                 self._is_active = True
             self._wake.set()
-        return request
+        return requests
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if self._is_active or any(key.kind == DEVICE_KEY for key in dirty):

@@ -47,7 +47,7 @@ from plait.net import links
 from plait.net.links import LinkState, LinkUnusable
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
-from plait.net.vswitch.types import PlugRequest, PortIo
+from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
 from plait.retry import Retry
 
 log = structlog.get_logger("plait.fastpath")
@@ -62,6 +62,12 @@ def _is_limited(view: View, port: Port) -> bool:
     if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.TrafficDirection):
         return True
     return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
+
+
+def _linkable(devices: Iterable[str]) -> dict[str, LinkState]:
+    """Return those devices that exist and may get the programs. Raises OSError."""
+    states = {device: links.state(device) for device in devices}
+    return {device: state for device, state in states.items() if state and state.kind in veth.KINDS}
 
 
 class FastPathLinks(Part):
@@ -131,27 +137,43 @@ class FastPathLinks(Part):
     def devices_for(self, device: str) -> Iterable[str]:
         return (FastPathLink(self._place, device).to_switch,)
 
-    async def replace_device(self, request: PlugRequest, attached: str | None) -> PlugRequest:
-        """Put the end of a link in the place of the port's own device."""
-        device, end = request.device, FastPathLink(self._place, request.device).to_switch
+    async def replace_devices(
+        self, requests: Sequence[PlugRequest], attached: Callable[[str], str | None]
+    ) -> Sequence[PlugRequest | PlugFailure]:
+        """Put the end of a link in the place of each port's own device."""
+        wanted = [each for each in requests if self._wants_link(each, attached(each.port_id))]
+        failures: Mapping[str, str] = {}
+        # Without programs, those of an earlier agent keep running on their devices.
+        if wanted and self.programs is not None:
+            async with self._alone:
+                try:
+                    states = await to_its_end(partial(_linkable, [each.device for each in wanted]))
+                    wanted = [each for each in wanted if each.device in states]
+                    # First: if a device is gone meanwhile, so is its link when the port is unplugged.
+                    for request in wanted:
+                        self._note(request)
+                    failures = await self._join(self.programs, states)
+                except OSError as error:
+                    failures = {each.device: str(error) for each in wanted}
+        outcomes = {each.port_id: self._led(each, failures.get(each.device)) for each in wanted}
+        return [outcomes.get(each.port_id, each) for each in requests]
+
+    def _wants_link(self, request: PlugRequest, attached: str | None) -> bool:
+        has_link = attached == FastPathLink(self._place, request.device).to_switch
         if self.programs is None:
-            # An earlier agent's programs keep running on their devices.
-            return replace(request, device=end) if attached == end else request
-        if request.io is not PortIo.PACKET or attached == device or not (self._is_on or attached == end):
-            return request
-        async with self._alone:
-            state = await to_its_end(partial(links.state, device))
-            if state is None or state.kind not in veth.KINDS:
-                return request
-            if request.mtu_bytes is not None:
-                self._mtus[device] = request.mtu_bytes
-                await to_its_end(partial(links.set_mtu, device, request.mtu_bytes))
-            # First: if the device is gone meanwhile, so is the link when the port is unplugged.
-            self._devices[request.port_id] = device
-            self._unclaimed.discard(device)
-            await self._join(self.programs, device, state)
-        self._set_learning(request.port_id)
-        return replace(request, device=end)
+            return has_link
+        return request.io is PortIo.PACKET and attached != request.device and (self._is_on or has_link)
+
+    def _note(self, request: PlugRequest) -> None:
+        self._devices[request.port_id] = request.device
+        self._unclaimed.discard(request.device)
+        if request.mtu_bytes is not None:
+            self._mtus[request.device] = request.mtu_bytes
+
+    def _led(self, request: PlugRequest, failure: str | None) -> PlugRequest | PlugFailure:
+        if failure is not None:
+            return PlugFailure(request.port_id, request.device, failure)
+        return replace(request, device=FastPathLink(self._place, request.device).to_switch)
 
     async def unplugged(self, ports: Iterable[str]) -> None:
         """Remove the links of ports that were unplugged."""
@@ -227,24 +249,46 @@ class FastPathLinks(Part):
                 self._on_gone()
             if state is None or self.programs is None:
                 return
-            if device not in self._indexes and device in self._mtus:
-                await to_its_end(partial(links.set_mtu, device, self._mtus[device]))
-            await self._join(self.programs, device, state)
-            for port in [id for id, each in self._devices.items() if each == device]:
-                self._set_learning(port)
+            if device in self._indexes:
+                self._note_states(self.programs, {device: state})
+            elif failures := await self._join(self.programs, {device: state}):
+                raise LinkUnusable(failures[device])
         except (OSError, LinkUnusable) as error:
             log.warning("device can't be led to the switch", device=device, reason=str(error))
             if links.exists(device):
                 text = f"device {device} can't be connected to the switch ({error}): restart its endpoint"
                 self._engine.faults.set(f"fast path link {device}", text)
 
-    async def _join(self, programs: Programs, device: str, state: LinkState) -> None:
-        """Create the link to match the device, or correct an existing one."""
-        if device not in self._indexes:
-            indexes = await to_its_end(FastPathLink(self._place, device).make)
-            programs.lead(*indexes)
-            self._indexes[device] = indexes
-        programs.change_port(*self._indexes[device], is_near=not state.leads_away)
+    async def _join(self, programs: Programs, states: Mapping[str, LinkState]) -> dict[str, str]:
+        """Give devices their MTUs and links, and let their ports learn. Return why that failed for some.
+
+        Links are made without a pause, because Open vSwitch reads all devices of the host again and again
+        while any of them changes.
+        """
+        failures: dict[str, str] = {}
+
+        def make_all() -> dict[str, Indexes]:
+            made = {}
+            for device, state in states.items():
+                try:
+                    if self._mtus.get(device, state.mtu_bytes) != state.mtu_bytes:
+                        links.set_mtu(device, self._mtus[device])
+                    if (indexes := self._indexes.get(device)) is None:
+                        programs.lead(*(indexes := FastPathLink(self._place, device).make()))
+                    made[device] = indexes
+                except (OSError, LinkUnusable) as error:
+                    failures[device] = str(error)
+            return made
+
+        self._indexes |= (made := await to_its_end(make_all))
+        self._note_states(programs, {device: states[device] for device in made})
+        return failures
+
+    def _note_states(self, programs: Programs, states: Mapping[str, LinkState]) -> None:
+        for device, state in states.items():
+            programs.change_port(*self._indexes[device], is_near=not state.leads_away)
+        for port in [id for id, device in self._devices.items() if device in states]:
+            self._set_learning(port)
 
     async def _remove(self, device: str) -> None:
         if (known := self._indexes.pop(device, None)) is not None and self.programs is not None:

@@ -55,8 +55,7 @@ class FastPathLink:
             # Packets to the switch have no offloads, so the kernel segments them and fills in their
             # checksums.
             links.make_veth(self.to_switch, self.inner, alias=self._alias)
-            links.bring_up(self.inner, self._alias)
-            links.set_mtu(self.inner, _LARGEST_MTU)
+            links.bring_up(self.inner, self._alias, mtu_bytes=_LARGEST_MTU)
         return Indexes(device, socket.if_nametoindex(self.inner))
 
     def remove(self) -> None:
