@@ -3,9 +3,10 @@
 from collections.abc import Awaitable, Callable, Sequence
 from ipaddress import ip_address
 
+import pytest
 from tests.unit.intent.outside import routed_out
 
-from plait.intent import Intent, PortSpec
+from plait.intent import Intent, NotFound, PortSpec
 from plait.intent.external.publishing import parse_number
 from plait.model.policy import Direction, Protocol
 from plait.store import keys
@@ -117,3 +118,51 @@ async def test_the_claims_of_a_full_subnet_are_not_read_for_each_port_of_the_nex
     await store.commit([], [Put(keys.cursor(first.id), b"%d" % int(ip_address("10.0.0.9")))])
     await intent.ports.create_many([PortSpec(network="n") for _ in range(5)])
     assert await read_by(lambda intent: intent.ports.create(PortSpec(network="n")), store) < 10
+
+
+async def test_a_frontend_that_stays_needs_no_read_for_a_rule_or_a_port_with_its_address() -> None:
+    store = Metered()
+    intent = Intent(store)
+    await intent.hosts.create("h1")
+    await intent.networks.create("web", subnets=["10.0.0.0/24"])
+    await intent.groups.create("g")
+    reads = []
+    for number in (5, 6):
+        before = store.reads
+        await intent.ports.create(PortSpec(network="web", host="h1", addresses=(f"10.0.0.{number}",)))
+        rule = await intent.rules.add("g", Direction.INGRESS, remote_group="g")
+        reads.append(store.reads - before)
+    assert reads[0] > reads[1] == 0
+    before = store.reads
+    await intent.rules.remove("g", rule.id)
+    assert store.reads - before == 1
+
+
+async def test_a_remembered_host_that_was_deleted_takes_no_port() -> None:
+    intent = Intent(MemoryStore())
+    await intent.hosts.create("h1")
+    await intent.networks.create("web", subnets=["10.0.0.0/24"])
+    spec = PortSpec(network="web", name="a", host="h1", addresses=("10.0.0.5",))
+    await intent.ports.create(spec)
+    await intent.ports.delete("a")
+    await intent.hosts.delete("h1")
+    with pytest.raises(NotFound, match="host 'h1' is not known"):
+        await intent.ports.create(spec)
+
+
+@pytest.mark.parametrize("is_removal", [False, True])
+async def test_a_remembered_group_gives_way_to_one_that_has_taken_its_name(is_removal: bool) -> None:
+    store = MemoryStore()
+    staying, other = Intent(store), Intent(store)
+    await other.groups.create("g")
+    await staying.rules.add("g", Direction.INGRESS, name="r")
+    await other.groups.set("g", name="former")
+    new = await other.groups.create("g")
+    if is_removal:
+        await other.rules.add("g", Direction.INGRESS, name="r")
+        rule = await staying.rules.remove("g", "r")
+    else:
+        rule = await staying.rules.add("g", Direction.INGRESS, name="s", remote_group="g")
+        assert rule.remote_group == new.id
+    assert rule.group == new.id
+    assert "r" in [each.name for each in await other.rules.list("former")]

@@ -5,6 +5,7 @@ Writing a rule compares its group and the group that it refers to, and leaves a 
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any, TypedDict, Unpack
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
@@ -13,6 +14,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
+from plait.intent.ports.known_groups import MAX_REMEMBERED, KnownGroup, KnownGroups, forget
 from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -21,7 +23,7 @@ from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group,
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, Revision, Store
 from plait.store.kinds import records_of_all
-from plait.store.reads import read_below, read_item
+from plait.store.reads import as_read, read_below, read_item
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -73,8 +75,26 @@ def rule_name(text: str) -> str:
     return text
 
 
+@dataclass(frozen=True)
 class Rules(InProject):
-    """The rules of the groups of one project."""
+    """The rules of the groups of one project.
+
+    Groups are remembered from one change to the next, so a new rule takes one round trip to the store.
+    """
+
+    _groups: KnownGroups = field(default_factory=dict)
+
+    async def _group(self, ref: str) -> KnownGroup:
+        """Return a group as it was last read; the caller compares that it is unchanged. Raises NotFound."""
+        if (known := self._groups.get(ref)) is None:
+            group, revision = await self._resolve(Group, ref)
+            known = KnownGroup(group, KeyAt(keys.group(group.id), revision))
+            if len(self._groups) >= MAX_REMEMBERED:
+                self._groups.clear()
+            # No compare notices that another group has taken a title.
+            if ref in (group.name, group.id):
+                self._groups[ref] = known
+        return known
 
     async def add(
         self, group: str, direction: Direction, *, name: str | None = None, **settings: Unpack[RuleSettings]
@@ -96,12 +116,13 @@ class Rules(InProject):
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 
         async def make(failed: Failed) -> Plan[Sequence[Rule]]:
-            of, revision = await self._resolve(Group, group)
+            forget(self._groups, failed)
+            of = await self._group(group)
             for each in filter(None, called):
-                await refuse_taken(self.store, of, each, failed)
-            compares: list[Compare] = [KeyAt(keys.group(of.id), revision)]
+                await refuse_taken(self.store, of.group, each, failed)
+            compares: list[Compare] = [of.unchanged]
             made = [
-                await self._rule(of, direction, each, settings, compares)
+                await self._rule(of.group, direction, each, settings, compares)
                 for each, settings in zip(called, rules, strict=True)
             ]
             more, writes = born(records_of_all(made))
@@ -120,10 +141,9 @@ class Rules(InProject):
         """Return a new rule, and add the `compares` of the groups that it refers to."""
         found = settings.copy()
         if (ref := settings.get("remote_group")) is not None:
-            remote, revision = await self._resolve(Group, ref)
+            remote = await self._group(ref)
             found["remote_group"] = remote.id
-            if remote.id != of.id:
-                compares.append(KeyAt(keys.group(remote.id), revision))
+            compares.append(remote.unchanged)
         if (ref := settings.get("address_group")) is not None:
             entries, revision = await self._resolve(AddressGroup, ref)
             found["address_group"] = entries.id
@@ -145,8 +165,7 @@ class Rules(InProject):
         """Remove a rule by its name or id. Raises NotFound, InUse for one of a pair policy."""
 
         async def make(failed: Failed) -> Plan[Rule]:
-            of, _ = await self._resolve(Group, group)
-            rule, revision = await self._find(of, ref)
+            rule, revision = await self._find(group, ref)
             if pair_policy(rule) is not None:
                 raise InUse(
                     f"rule {rule.name!r} is part of a pair policy",
@@ -167,11 +186,18 @@ class Rules(InProject):
         )
         return [await self.remove(group, ref) for ref in wanted]
 
-    async def _find(self, group: Group, ref: str) -> tuple[Rule, Revision]:
-        by_name = keys.name(Rule.kind, group.id, checks.rule_name(ref))
-        claim = await read_item(self.store, by_name)
-        key = keys.rule(group.id, ref if claim is None else claim.value.decode())
-        item = await read_item(self.store, key)
+    async def _find(self, of: str, ref: str) -> tuple[Rule, Revision]:
+        """Return a rule of a group: one read by its id, two by its name. Raises NotFound."""
+        is_remembered = of in self._groups
+        known = await self._group(of)
+        group = known.group
+        by_name, by_id = keys.name(Rule.kind, group.id, checks.rule_name(ref)), keys.rule(group.id, ref)
+        found = (await self.store.get([by_name, by_id, known.unchanged.key])).items
+        if is_remembered and as_read(found, known.unchanged.key) != known.unchanged:
+            self._groups.pop(of, None)
+            return await self._find(of, ref)
+        key = keys.rule(group.id, found[by_name].value.decode()) if by_name in found else by_id
+        item = found.get(key) if key == by_id else await read_item(self.store, key)
         if item is None:
             raise NotFound(
                 f"group {group.name!r} has no rule {ref!r}",

@@ -43,6 +43,8 @@ _HOSTS_AT_ONCE = MAX_COMMIT_OPS // 2
 
 Views = dict[str, NetworkView]
 """Networks as last read, by name or id as requested; each commit compares that they are unchanged."""
+KnownHosts = dict[str, Compare]
+"""By their names, the compares that hold while the cluster knows them."""
 MAX_CURSORS = 4
 """Cursors of one network, which store where the next searches of its subnets begin."""
 _BYTES_OF_A_WRITE = MAX_COMMIT_BYTES // MAX_COMMIT_OPS
@@ -58,6 +60,7 @@ class PortCreation:
         project: str,
         views: Views,
         groups: KnownGroups,
+        hosts: KnownHosts,
         *,
         on_progress: Callable[[int], None] | None,
     ) -> None:
@@ -69,7 +72,7 @@ class PortCreation:
         self._searches = AddressSearches(store)
         self._searching: set[str] = set()
         """Networks in which addresses are to be chosen; the cursors of others are not read."""
-        self._known_hosts: dict[str, Compare] = {}
+        self._known_hosts = hosts
         self._uplinks: dict[str, tuple[str, ...]] = {}
         self._asked_for: defaultdict[str, list[IPAddress]] = defaultdict(list)
         self._pairs: defaultdict[str, list[str]] = defaultdict(list)
@@ -80,6 +83,9 @@ class PortCreation:
     async def run(self, specs: Sequence[PortSpec]) -> list[Port]:
         """The ports, in the order of `specs`. When this raises, `created` has the ports to roll back."""
         self._searching = {spec.network for spec in specs if spec.addresses is None or spec.subnets}
+        if self._searching:
+            # A search needs their present uplinks, and reads the store anyway.
+            self._known_hosts = {}
         for spec in specs:
             if spec.network in self._searching:
                 self._asked_for[spec.network] += map(spelling.address, spec.addresses or ())

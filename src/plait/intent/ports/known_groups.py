@@ -11,6 +11,8 @@ from plait.model.policy import CLOSED, Group
 from plait.store import keys
 from plait.store.api import KeyAt, Store
 
+MAX_REMEMBERED = 256
+
 
 class KnownGroup(msgspec.Struct, frozen=True):
     """A group, and the compare that holds as long as the group is unchanged."""

@@ -16,11 +16,11 @@ from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import readdressed
 from plait.intent.objects import InProject, NamedObjects
 from plait.intent.ports.address_pairs import canonical_pairs, check_port
-from plait.intent.ports.creation import PortCreation, Views
+from plait.intent.ports.creation import KnownHosts, PortCreation, Views
 from plait.intent.ports.deletion import delete_ports
 from plait.intent.ports.dns_names import NameCaseCheck, check_ports
 from plait.intent.ports.draft import PortDraft, explicit_addresses, following_mac, refuse_taken
-from plait.intent.ports.known_groups import KnownGroups, look_up, refuse_mixed
+from plait.intent.ports.known_groups import MAX_REMEMBERED, KnownGroups, look_up, refuse_mixed
 from plait.intent.ports.port_spec import (
     PortSettings,
     PortSpec,
@@ -41,23 +41,22 @@ from plait.store.api import Compare, Delete, Write
 from plait.store.kinds import records_of
 from plait.store.reads import read_object
 
-_MAX_REMEMBERED = 256
-
 
 @dataclass(frozen=True)
 class Ports(NamedObjects[Port]):
     """The ports of one project.
 
-    Networks are remembered from one creation to the next: every commit compares that they are still as
-    remembered.
+    Networks, groups and hosts are remembered from one creation to the next: every commit compares that they
+    are still as remembered.
     """
 
     kind = Port
     _views: Views = field(default_factory=dict)
     _groups: KnownGroups = field(default_factory=dict)
+    _hosts: KnownHosts = field(default_factory=dict)
 
     async def create(self, spec: PortSpec) -> Port:
-        """One new port: one read and one commit when the network was used before.
+        """One new port: one commit when network and host were used before, and one read to choose addresses.
 
         Raises NotFound (network, subnet, host), Taken (name, address, MAC, device), Full, Invalid.
         """
@@ -74,7 +73,7 @@ class Ports(NamedObjects[Port]):
             await refuse_older_agents(self.store, DISABLES, "disable ports", host=host)
         self._forget_titles(specs)
         remembered = {*self._views, *self._groups}
-        if max(len(self._views), len(self._groups)) > _MAX_REMEMBERED:
+        if max(len(self._views), len(self._groups)) > MAX_REMEMBERED:
             self._views.clear()
             self._groups.clear()
         try:
@@ -102,7 +101,8 @@ class Ports(NamedObjects[Port]):
     async def _create_many(
         self, specs: Sequence[PortSpec], on_progress: Callable[[int], None] | None
     ) -> list[Port]:
-        creation = PortCreation(self.store, self.project, self._views, self._groups, on_progress=on_progress)
+        remembered = self._views, self._groups, self._hosts
+        creation = PortCreation(self.store, self.project, *remembered, on_progress=on_progress)
         try:
             return await creation.run(specs)
         except BaseException:
