@@ -11,6 +11,8 @@ are merged only if all are clauses of conjunctions (two members share an address
 Rule 4: an app that meets a value that does not fit its OpenFlow field produces no flow at all for that owner,
 and the reason is kept in `failures`. Other apps and other owners are not touched by it.
 Rule 5: while the view has observations, more apps run, and flows that decide get a tap (`apps/taps.py`).
+Rule 6: when rules begin or cease to refer to a group, its members run only the app `MEMBERS`. The others
+would take three times as long, and there may be 10,000 members.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,7 +22,7 @@ from struct import error as StructError  # noqa: N812 - a class of that name
 
 import msgspec
 
-from plait.apps.catalogue import APPS_BY_KIND, FAR_APPS_BY_KIND, OBSERVING
+from plait.apps.catalogue import APPS_BY_KIND, FAR_APPS_BY_KIND, MEMBERS, OBSERVING
 from plait.apps.observing import concerned, taps_wanted
 from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together
@@ -28,10 +30,12 @@ from plait.flows.flow import Flow, Group, Meter, MeterKey
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, Observed
-from plait.model.view.view import View
+from plait.model.view.view import CONJUNCTION, View
 
 COOKIE_MARK = 0x504C << 48
 _MAX_SHARED_READS = 10_000
+_UNFIT = (ValueError, StructError, OverflowError)
+"""Errors of a value that does not fit its OpenFlow field."""
 
 
 class FlowEntry(msgspec.Struct, frozen=True, gc=False):
@@ -110,6 +114,8 @@ class Compiler:
         self._rivals: dict[EntryKey, dict[Key, Entry]] = {}
         self._shared_reads: dict[frozenset[Key], frozenset[Key]] = {}
         self._failures: dict[Key, str] = {}
+        self._is_membership_due: dict[Key, bool] = {}
+        """The affected owners that have not run yet, and whether rule 6 applies to them."""
 
     @property
     def flows(self) -> Mapping[bytes, FlowEntry]:
@@ -144,6 +150,7 @@ class Compiler:
 
     def update_all(self) -> Touched:
         """Run every owner there is."""
+        self._is_membership_due.clear()
         return self.run(self.owners())
 
     def update(self, dirty: Iterable[Key]) -> Touched:
@@ -156,9 +163,13 @@ class Compiler:
         return [*owners, *{*self._readers, *self._made} - owners.keys()]
 
     def affected(self, dirty: Iterable[Key]) -> set[Key]:
-        """The owners that `update` runs."""
+        """Return the owners that have to run after these changes."""
         owners: set[Key] = set()
+        referred: set[Key] = set()
         for key in dirty:
+            if key.kind == "ranks" or (key.kind == "number" and key.id.startswith(f"{CONJUNCTION}/")):
+                referred.update(self._readers.at(key))
+                continue
             if key.kind in APPS_BY_KIND:
                 owners.add(key)
             elif key.kind == "observed":
@@ -166,7 +177,10 @@ class Compiler:
             elif key.kind == "port" and self._view.count(Observed):
                 owners.add(Key("station", key.id))  # A disabled port has no endpoint, but its drops count.
             owners.update(self._readers.at(key))
-        return owners
+        self._is_membership_due |= dict.fromkeys(owners, False)
+        for owner in referred:
+            self._is_membership_due.setdefault(owner, owner.kind == MEMBERS.kind)
+        return owners | referred
 
     def run(self, owners: Iterable[Key]) -> Touched:
         """Run these owners.
@@ -176,8 +190,31 @@ class Compiler:
         touched = Touched(set(), set())
         taps = taps_wanted(each.observation for each in self._view.all(Observed)) or None
         for owner in owners:
-            self._run(owner, touched, taps)
+            is_enough = self._is_membership_due.pop(owner, False) and taps is None
+            if not (is_enough and owner not in self._failures and self._run_membership(owner, touched)):
+                self._run(owner, touched, taps)
         return touched
+
+    def _run_membership(self, owner: Key, touched: Touched) -> bool:
+        """Run `MEMBERS` alone; return False if it fails. Former reads stay, which costs a run at most."""
+        lens = Lens(self._view)
+        try:
+            produced = _entries(
+                MEMBERS.produce(lens, owner.id), cookie(MEMBERS.number, owner), lens, owner, None
+            )
+        except _UNFIT:
+            return False
+        kept = []
+        for key in self._made.get(owner, ()):
+            entry = self._rivals[key][owner] if key in self._rivals else self._standing(key)
+            if not isinstance(entry, FlowEntry) or app_of(entry.cookie) != MEMBERS.number:
+                kept.append(key)
+            elif key not in produced:
+                self._release(key, owner, touched)
+        self._take(owner, produced, kept, touched)
+        lens.reads.discard(owner)
+        self._note_reads(owner, self._readers.reads_of(owner) | lens.reads)
+        return True
 
     def _run(self, owner: Key, touched: Touched, taps: Tap | None) -> None:
         lens = Lens(self._view)
@@ -192,23 +229,30 @@ class Compiler:
             try:
                 if items := [*app.produce(lens, id)]:
                     produced |= _entries(items, cookie(app.number, owner), lens, owner, taps)
-            except (ValueError, StructError, OverflowError) as error:
+            except _UNFIT as error:
                 self._failures[owner] = f"{app.name} of {kind} {id}: {error}"
         if failed != self._failures.get(owner):
             touched.failures.add(owner)
         for key in self._made.get(owner, ()):
             if key not in produced:
                 self._release(key, owner, touched)
-        for key, entry in produced.items():
-            self._claim(key, entry, touched)
-        if produced:
-            self._made[owner] = tuple(produced)
-        else:
-            self._made.pop(owner, None)
+        self._take(owner, produced, (), touched)
         # A removed owner is dirty itself when it returns. Remembering its reads would cost memory for ever.
         is_gone = not produced and not self._view.is_owner(owner)
         lens.reads.discard(owner)
-        reads = frozenset(() if is_gone else lens.reads)
+        self._note_reads(owner, frozenset(() if is_gone else lens.reads))
+
+    def _take(
+        self, owner: Key, produced: Mapping[EntryKey, Entry], kept: Iterable[EntryKey], touched: Touched
+    ) -> None:
+        for key, entry in produced.items():
+            self._claim(key, entry, touched)
+        if made := (*kept, *produced):
+            self._made[owner] = made
+        else:
+            self._made.pop(owner, None)
+
+    def _note_reads(self, owner: Key, reads: frozenset[Key]) -> None:
         # Thousands of endpoints read the same few things: they share one set.
         if len(self._shared_reads) > _MAX_SHARED_READS:
             self._shared_reads.clear()

@@ -206,3 +206,25 @@ def test_the_first_filtered_port_of_a_network_costs_the_same_however_many_networ
         return Agent([*BASE, *(record for number in range(networks) for record in in_network(number))])
 
     assert calls(agent(400), in_network(1000)) < 1.2 * calls(agent(20), in_network(1000))
+
+
+def test_the_first_rule_that_names_a_group_compiles_only_the_members_clauses() -> None:
+    members, naming = [member(number) for number in range(100)], [rule(1, remote_group="web")]
+    agent = Agent([*BASE, *members])
+    without = dict(agent.compiler.flows)
+    assert calls(agent, naming) < 0.5 * calls(Agent([*BASE, *naming]), members)
+    assert agent.compiler.flows == compile_all(agent.view).flows
+    agent.hear([], gone=naming)
+    assert agent.compiler.flows == without
+
+
+@pytest.mark.parametrize("is_rule_first", [False, True])
+def test_a_member_that_changes_while_its_clauses_wait_is_compiled_whole(is_rule_first: bool) -> None:
+    agent = Agent([*BASE, member(1)])
+    records = [replace(member(1), mac="02:00:00:00:09:09"), rule(1, remote_group="web")]
+    waiting = set()
+    for record in reversed(records) if is_rule_first else records:
+        dirty = agent.view.apply([Change(type(record), id_of(record), record)])
+        waiting |= agent.compiler.affected(dirty | agent.view.apply(renumber(agent.view, dirty)))
+    agent.compiler.run(waiting)
+    assert agent.compiler.flows == compile_all(agent.view).flows

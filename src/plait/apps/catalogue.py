@@ -46,6 +46,10 @@ RULES = App(21, "rules", "rule", security_groups.rule)
 DEFAULTS = App(22, "defaults", "policy", security_groups.defaults)
 """Its flows decide, and count, for all ports in the same groups, where no rule does."""
 
+MEMBERS = App(23, "members", "station", security_groups.member)
+"""Of an endpoint's apps, only this one reads which rules refer to its groups. It is their last, because
+the compiler may run it alone."""
+
 SERVICES = App(32, "services", "service", balance.service)
 """Its flows count the packets to a service."""
 
@@ -74,7 +78,6 @@ APPS: tuple[App, ...] = (
     App(20, "tracking", "switch", tracking.switch),
     RULES,
     DEFAULTS,
-    App(23, "members", "station", security_groups.member),
     App(24, "address groups", "prefix", security_groups.address_group_prefix),
     App(25, "rule slots", "slot", security_groups.rule_slot),
     App(190, "domains", _RESOLVED, load("domains.flows:address")),
@@ -135,6 +138,7 @@ APPS: tuple[App, ...] = (
     App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
     App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),
     App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
+    MEMBERS,
 )
 """All apps. Numbers are part of cookies on switches: never give one to another app."""
 

@@ -34,14 +34,15 @@ now.
 A packet without a connection (`Group.stateful`) meets the rules of its own direction alone.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 
 import msgspec
 
-from plait.flows.address_numbers import mac_number, prefix_match
+from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, prefix_match
 from plait.flows.clauses import apart, in_parts
 from plait.flows.connection import State
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter, flow, flow_key
 from plait.flows.matches import ANSWERING, ETH_TYPES, IP_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, meter_of_logs, punt
@@ -54,7 +55,7 @@ from plait.model.view.lens import Lens, Policy
 from plait.model.vrfs import home_in_vrf
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
-from plait.wire.openflow.oxm import match
+from plait.wire.openflow.oxm import match, match_by
 
 DEFAULT_PRIORITY = 5
 _FIRST_RULE_PRIORITY = 10
@@ -70,7 +71,9 @@ NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | S
 
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """The instructions that admit a packet, by the table that decides."""
-_Sets = list[tuple[int, tuple[bytes, ...]]]
+_Sets = tuple[tuple[int, tuple[bytes, ...]], ...]
+_CACHED = 1024
+"""Thousands of members have the same groups and domain, and differ only in their address."""
 _LINK_LOCAL = "fe80::/64"
 _GROUPS_OF_THE_LINK = "ff02:"
 LOGGED_BYTES = 128
@@ -211,7 +214,10 @@ def member(lens: Lens, id: str) -> Iterator[Flow]:
         return
     for domain in lens.scopes(endpoint.network):
         for address in endpoint.ips:
-            yield from _clauses(sets, address, {**DOMAIN.is_(domain)})
+            is_v6 = ":" in address
+            number = ipv6_number(address) if is_v6 else ipv4_number(address)
+            for place, match_of, clauses in _clauses_by_address(sets, domain, is_v6=is_v6):
+                yield Flow(place + match_of(number), clauses)
     network = lens.network(endpoint.network)
     if network is not None and network.vrf is not None:
         for other, address in _seen_in_vrf(lens, lens.vrf(network.vrf), network.id, endpoint.ips):
@@ -244,13 +250,32 @@ def prefix_clauses(lens: Lens, sets: Iterable[str], prefix: str) -> Iterator[Flo
 
 def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:
     """(priority, instructions): the conjunctions that rules make of these sets, by the rank of the rules."""
+    return _conjunctions(tuple([use for one in sets for use in lens.uses(one)]))
+
+
+@lru_cache(maxsize=_CACHED)
+def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _Sets:
     by_rank: dict[int, list[int]] = {}
-    for one in sets:
-        for rank, number in lens.uses(one):
-            by_rank.setdefault(rank, []).append(number)
-    return [
+    for rank, number in uses:
+        by_rank.setdefault(rank, []).append(number)
+    return tuple(
         (priority_of(rank), in_parts([conjunction(number, 1, 2) for number in sorted(numbers)]))
         for rank, numbers in sorted(by_rank.items())
+    )
+
+
+@lru_cache(maxsize=_CACHED)
+def _clauses_by_address(
+    sets: _Sets, domain: int, *, is_v6: bool
+) -> list[tuple[bytes, Callable[[int], bytes], bytes]]:
+    """As `_clauses`, for any one address: the beginning of each key, its match, and its instructions."""
+    version = 6 if is_v6 else 4
+    scope: Fields = {**DOMAIN.is_(domain), "eth_type": ETH_TYPES[version]}
+    return [
+        (flow_key(table, priority, b""), match_by(f"ipv{version}_{end}", **scope, **more), clauses)
+        for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src"))
+        for priority, parts in sets
+        for more, clauses in apart(parts, POLICY)
     ]
 
 

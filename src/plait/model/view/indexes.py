@@ -112,6 +112,9 @@ class Readers(Generic[K]):
         """Return the readers of one key, without a copy."""
         return self._readers.get(key, ())
 
+    def reads_of(self, reader: K) -> frozenset[Key]:
+        return self._reads.get(reader, frozenset())
+
     def remember(self, reader: K, reads: Iterable[Key]) -> None:
         """Record that `reader` has read these keys, replacing its earlier reads."""
         fresh, before = frozenset(reads), self._reads.get(reader, frozenset())

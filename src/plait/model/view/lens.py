@@ -90,8 +90,8 @@ class Lens:
 
     def number(self, space: str, owner: str) -> int | None:
         """The number of an owner (see `Number`); None until it has one."""
-        self.reads.add(Key("number", f"{space}/{owner}"))
-        number = self._view.get(Number, f"{space}/{owner}")
+        self.reads.add(_common_key("number", id := f"{space}/{owner}"))
+        number = self._view.get(Number, id)
         return number.number if number else None
 
     # -- endpoints and networks
@@ -296,9 +296,9 @@ class Lens:
 
     def scopes(self, network: str) -> tuple[int, ...]:
         """The domains of this host's filtered ports that can exchange packets with `network`."""
-        self.reads.add(Key("scopes", network))
-        labels = cast("tuple[str, ...] | None", self._view.derived(Key("scopes", network))) or ()
-        return tuple(vni for label in labels if (vni := self._vni(label)) is not None)
+        self.reads.add(key := _common_key("scopes", network))
+        labels = cast("tuple[str, ...] | None", self._view.derived(key)) or ()
+        return tuple([vni for label in labels if (vni := self._vni(label)) is not None])
 
     def vrf(self, name: str) -> tuple[Network, ...]:
         """The networks of a VRF, sorted by id."""
@@ -348,9 +348,9 @@ class Lens:
 
     def uses(self, remote: str) -> tuple[tuple[int, int], ...]:
         """(rank, conjunction id) for each rank whose rules refer to a security or address group, sorted."""
-        self.reads.add(Key("ranks", remote))
-        numbers = ((rank, self.conjunction(remote, rank)) for rank in sorted(self._view.ranks(remote)))
-        return tuple((rank, number) for rank, number in numbers if number is not None)
+        self.reads.add(_common_key("ranks", remote))
+        numbers = [(rank, self.conjunction(remote, rank)) for rank in sorted(self._view.ranks(remote))]
+        return tuple([(rank, number) for rank, number in numbers if number is not None])
 
     def conjunction(self, remote: str, rank: int) -> int | None:
         """The conjunction id of a set at a rank; None until it has one."""
