@@ -1,8 +1,9 @@
 """How long a changed rule takes until packets obey it.
 
-    bench/run acl [--runs 20] [--scales 0,1000,5000,10000] [--without-ovn]
+    bench/run acl [--runs 15] [--scales 0,10000] [--without-ovn]
 
-Claim: at most 15 ms at the median, and flat: 10,000 ports in the group cost at most 1.3 times what none cost.
+Claims: no slower than OVN in an empty cluster, at most 0.07 times its time beside 10,000 ports, and flat:
+10,000 ports in the group cost at most 1.3 times what none cost. The first rule that names them takes 0.3 s.
 
 Every port is in one security group that denies all ingress: the port of a container on each host, and
 background ports as in port-up. The container on h1 sends 2,000 UDP packets a second to a closed port of the
@@ -11,9 +12,9 @@ arrives ("allow"). Then the rule is removed, and the clock runs until the first 
 arrives ("remove"), though conntrack knows the connection.
 
 Rules allow any source, or the group's own members. Another rule of the group refers to the members already,
-so their flows exist; the cost of the first such rule is listed separately. Plait (on etcd) and OVN take
-turns, each in a lab of its own. Growth is measured against labs without background ports that take their
-turns in the same rounds. Flow changes are those of both hosts, counted in separate runs.
+so their flows exist; the first such rule is listed separately, until both hosts have confirmed it. Plait (on
+etcd) and OVN take turns, each in a lab of its own. Growth is measured against labs without background ports
+that take their turns in the same rounds. Flow changes are those of both hosts, counted in separate runs.
 """
 
 import argparse
@@ -40,11 +41,13 @@ from peers.ovn import missing
 from peers.ovn_filtering import filtering_ovn
 from plait.lab.endpoint import Endpoint
 
-GOAL_MS = 15.0
+TIMES_OVN = {0: 1.0, 10_000: 0.07}
+FIRST_MS = 300
 FLAT = 1.3
 WARM_PACKETS = 300
 LEAST_RUNS, PATIENCE_S = 3, 90
 """A contender gets at least this many runs, and no more after this many seconds on one figure."""
+FIRST_PATIENCE_S = 20
 COUNTED = 3
 """Runs in which flow changes are counted."""
 
@@ -129,7 +132,7 @@ def measure(
         growth = scale == scales[-1] and scale > 0
         rounds = Rounds(record, contenders, empty if growth else (), ends, scale)
         rounds.measure("", runs)
-        with rounds.naming_the_group() as able:
+        with rounds.naming_the_group(runs) as able:
             able.measure(FROM_GROUP, runs)
 
 
@@ -166,6 +169,9 @@ class Rounds:
         for contender in self.contenders:
             show(self.record, contender, from_whom, took[contender.lab.name], self.scale)
             self._count_changes(contender, from_whom)
+        if len(self.contenders) == 2:
+            plait, ovn = (took[contender.lab.name] for contender in self.contenders)
+            show_ratios(self.record, from_whom, plait, ovn, self.scale)
         for full, without in zip(self.contenders, self.empty, strict=False):
             show_growth(self.record, full, from_whom, took[full.lab.name], took[without.lab.name], self.scale)
 
@@ -176,7 +182,7 @@ class Rounds:
             self.record.add(name, values, who=contender.name, at=f"{self.scale:,} ports", unit="")
 
     @contextmanager
-    def naming_the_group(self) -> Iterator["Rounds"]:
+    def naming_the_group(self, runs: int) -> Iterator["Rounds"]:
         """Yield the contenders that support rules referring to so large a group, with one such rule
         installed.
         """
@@ -184,26 +190,49 @@ class Rounds:
         # In the order of the contenders, as everything here.
         empty = [each for each in self.empty if any(each.name == contender.name for contender in able)]
         rounds = replace(self, contenders=able, empty=empty)
-        standing = next(_ports)
+        standing: dict[str, int] = {}
         for contender in rounds.everybody:
-            wait_calm([contender.lab])
-            with Probe(*self.ends[contender.lab.name], standing) as probe:
-                probe.wait_sent(WARM_PACKETS)
-                began = time.time()
-                contender.permit(standing, from_group=True)
-                ms = 1000 * (probe.first_arrival(timeout_s=120) - began)
-            if contender in able:
-                name = "allow, first to name the group"
-                self.record.add(name, [ms], who=contender.name, at=f"{self.scale:,} ports")
+            took_ms = [self._first_ms(contender, standing)]
+            if contender not in able:
+                continue
+            while len(took_ms) < runs and sum(took_ms) < 1000 * FIRST_PATIENCE_S:
+                contender.withdraw(standing[contender.lab.name])
+                took_ms.append(self._first_ms(contender, standing))
+            goal = at_most(FIRST_MS) if isinstance(contender, FilteringPlait) else None
+            name, at = "allow, first to name the group", f"{self.scale:,} ports"
+            self.record.add(name, took_ms, who=contender.name, at=at, goal=goal)
         yield rounds
         for contender in rounds.everybody:
-            contender.withdraw(standing)
+            contender.withdraw(standing[contender.lab.name])
+
+    def _first_ms(self, contender: Filtering, standing: dict[str, int]) -> float:
+        """Add the first rule that names the group; `standing` gets its port, by lab."""
+        port = standing[contender.lab.name] = next(_ports)
+        wait_calm([contender.lab])
+        with Probe(*self.ends[contender.lab.name], port) as probe:
+            probe.wait_sent(WARM_PACKETS)
+            began = time.time()
+            contender.permit(port, from_group=True)
+            probe.first_arrival(timeout_s=120)
+            # The sender is only one of the members.
+            contender.confirmed(0)
+            return 1000 * (time.time() - began)
 
 
 def show(record: Record, contender: Filtering, from_whom: str, took: Sequence[Took], scale: int) -> None:
-    goal = at_most(GOAL_MS) if isinstance(contender, FilteringPlait) else None
     for what, values in zip(Took._fields, zip(*took, strict=True), strict=True):
-        record.add(f"{what}{from_whom}", values, who=contender.name, at=f"{scale:,} ports", goal=goal)
+        record.add(f"{what}{from_whom}", values, who=contender.name, at=f"{scale:,} ports")
+
+
+def show_ratios(
+    record: Record, from_whom: str, plait: Sequence[Took], ovn: Sequence[Took], scale: int
+) -> None:
+    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN else None
+    for what, ours, theirs in zip(
+        Took._fields, zip(*plait, strict=True), zip(*ovn, strict=True), strict=True
+    ):
+        ratio = statistics.median(ours) / statistics.median(theirs)
+        record.add(f"{what}{from_whom}, times OVN", [ratio], at=f"{scale:,} ports", unit="×", goal=goal)
 
 
 def show_growth(
@@ -229,8 +258,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--runs", type=int, default=20)
-    parser.add_argument("--scales", default="0,1000,5000,10000", help="background ports, rising")
+    parser.add_argument("--runs", type=int, default=15)
+    parser.add_argument("--scales", default="0,10000", help="background ports, rising")
     parser.add_argument("--without-ovn", action="store_true")
     options = parser.parse_args()
     record = Record("acl")

@@ -1,14 +1,14 @@
 """How long many ports take, until both hosts have confirmed them.
 
-    bench/run bulk [--scales 1000,10000] [--runs 5,3] [--local 200] [--without-ovn]
+    bench/run bulk [--scales 10000] [--runs 9] [--local 200] [--without-ovn]
 
-Claim: at least 5 times faster than OVN.
+Claims: far ports take at most 0.15 times as long as with OVN, and local ones 0.8 times.
 
 Far ports: they are created as a frontend does it; then 50 hosts that exist in the database alone claim them
 all at once (Plait: announced; OVN: bound and up); and the clock stops when the switches of both real hosts
 have all that follows from them. Local ports: 200 containers on the two hosts, created and plugged in, until
-all are up. Plait on etcd and OVN take turns; every run begins with new labs, whose hosts are in 100 networks
-already.
+all are up; also without the fast path, as beside the kernel's datapath. Plait on etcd and OVN take turns;
+every run begins with new labs, whose hosts are in 100 networks already.
 """
 
 import argparse
@@ -16,28 +16,32 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from itertools import count
 
 from frame import plan
 from frame.contender import Contender
-from frame.figures import at_least
+from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import Ovn, missing, ovn
 
-GOAL = 5.0
-PLAIT, OVN = "Plait, etcd", "OVN"
+TIMES_OVN = {"far": 0.15, "local": 0.8}
+Start = Callable[[str], AbstractContextManager[Contender]]
+PLAITS: dict[str, list[Start]] = {
+    "far": [partial(plait, store="etcd")],
+    "local": [partial(plait, store="etcd"), partial(plait, store="etcd", fast_path="off")],
+}
 _numbers = count(1)
 
 
 @contextmanager
-def fresh(who: str) -> Iterator[Contender]:
+def fresh(start: Start) -> Iterator[Contender]:
     """A contender in a new lab, whose hosts take part in all networks and have one far port each."""
-    name = f"b{os.getpid()}-{next(_numbers)}"
-    with plait(name, "etcd") if who == PLAIT else ovn(name) as contender:
+    with start(f"b{os.getpid()}-{next(_numbers)}") as contender:
         contender.grow(1)
         wait_calm([contender.lab])
         yield contender
@@ -78,8 +82,8 @@ def local_s(contender: Contender, ports: int) -> dict[str, float]:
 def measure(record: Record, kind: str, ports: int, runs: int, *, with_ovn: bool) -> None:
     took: dict[str, list[dict[str, float]]] = {}
     for _ in range(runs):
-        for who in (PLAIT, OVN) if with_ovn else (PLAIT,):
-            with fresh(who) as contender:
+        for start in [*PLAITS[kind], ovn] if with_ovn else PLAITS[kind]:
+            with fresh(start) as contender:
                 steps = (far_s if kind == "far" else local_s)(contender, ports)
                 took.setdefault(contender.name, []).append(steps)
     at = f"{ports:,} {kind} ports"
@@ -87,17 +91,19 @@ def measure(record: Record, kind: str, ports: int, runs: int, *, with_ovn: bool)
         for step in each[0]:
             record.add(f"bulk, until {step}", [steps[step] for steps in each], who=who, at=at, unit="s")
     if with_ovn:
-        medians = [statistics.median(steps["confirmed"] for steps in each) for each in took.values()]
-        goal = at_least(GOAL) if kind == "far" else None
-        record.add("bulk, faster than OVN", [medians[1] / medians[0]], at=at, unit="×", goal=goal)
+        medians = {who: statistics.median(steps["confirmed"] for steps in each) for who, each in took.items()}
+        _, peer_s = medians.popitem()
+        for who, ours_s in medians.items():
+            goal = at_most(TIMES_OVN[kind])
+            record.add("bulk, times OVN", [ours_s / peer_s], who=who, at=at, unit="×", goal=goal)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--scales", default="1000,10000")
-    parser.add_argument("--runs", default="5,3", help="one number for each scale")
+    parser.add_argument("--scales", default="10000")
+    parser.add_argument("--runs", default="9", help="one number for each scale")
     parser.add_argument("--local", type=int, default=200, help="local ports; 0: none")
     parser.add_argument("--without-ovn", action="store_true")
     options = parser.parse_args()

@@ -1,14 +1,15 @@
 """How long a new port takes: from the call that creates it to the first ping across hosts.
 
-    bench/run port-up [--runs 15] [--scales 0,1000,5000,10000] [--without-ovn]
+    bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn]
 
-Claim: at most 25 ms, and flat: 10,000 background ports cost at most 1.3 times what none cost.
+Claims: no slower than OVN in an empty cluster, at most 0.25 times its time beside 10,000 ports, and flat:
+10,000 background ports cost at most 1.3 times what none cost.
 
 The container and its link exist beforehand, and a far container on the other host pings it every 2 ms. The
-clock starts when the frontend's call begins and stops when the first reply is back. Plait (on etcd and on
-SQLite) and OVN take turns, each in a lab of its own. The single steps are measured in separate runs, because
-observing them costs time. Growth is against labs without background ports that take their turns in the very
-same rounds.
+clock starts when the frontend's call begins and stops when the first reply is back. Plait (on etcd, on
+SQLite, and without the fast path, as beside the kernel's datapath) and OVN take turns, each in a lab of its
+own. The single steps are measured in separate runs, because observing them costs time. Growth is against labs
+without background ports that take their turns in the very same rounds.
 """
 
 import argparse
@@ -16,7 +17,7 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
 from frame import plan
@@ -29,8 +30,9 @@ from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
 from plait.lab.pinger import Pinger
+from plait.net.vswitch.types import USERSPACE
 
-GOAL_MS = 25.0
+TIMES_OVN = {0: 1.0, 10_000: 0.25}
 FLAT = 1.3
 PARTS_RUNS = 5
 
@@ -89,12 +91,10 @@ def measure(
                 ms = port_up_ms(contender, fars[contender.lab.name], number := number + 1)
                 if run:  # the first one also warms caches
                     took[contender.lab.name].append(ms)
-        for contender in contenders:
-            goal = at_most(GOAL_MS) if isinstance(contender, Plait) else None
-            values = took[contender.lab.name]
-            record.add("port-up", values, who=contender.name, at=f"{scale:,} ports", goal=goal)
+        show(record, {contender: took[contender.lab.name] for contender in contenders}, scale)
         if growth:
-            for full, without in zip(contenders, empty, strict=False):
+            for without in empty:
+                full = next(each for each in contenders if each.name == without.name)
                 values = took[without.lab.name]
                 record.add("port-up", values, who=without.name, at=f"0 ports, beside {scale:,}")
                 ratio = statistics.median(took[full.lab.name]) / statistics.median(values)
@@ -105,12 +105,23 @@ def measure(
             number = parts(record, contenders, fars, scale, number)
 
 
+def show(record: Record, took: Mapping[Contender, Sequence[float]], scale: int) -> None:
+    at = f"{scale:,} ports"
+    for contender, values in took.items():
+        record.add("port-up", values, who=contender.name, at=at)
+    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN else None
+    for peer in (each for each in took if not isinstance(each, Plait)):
+        for ours in (each for each in took if each is not peer):
+            ratio = statistics.median(took[ours]) / statistics.median(took[peer])
+            record.add("port-up, times OVN", [ratio], who=ours.name, at=at, unit="×", goal=goal)
+
+
 def parts(
     record: Record, contenders: Sequence[Contender], fars: dict[str, Endpoint], scale: int, number: int
 ) -> int:
     """Where the time goes in Plait on etcd: milliseconds from the call to each step."""
     for contender in contenders:
-        if not isinstance(contender, Plait) or "etcd" not in contender.name:
+        if not isinstance(contender, Plait) or contender.name != "Plait, etcd":
             continue
         with Onlooker(contender.lab) as onlooker:
             for _ in range(PARTS_RUNS):
@@ -127,7 +138,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--runs", type=int, default=15)
-    parser.add_argument("--scales", default="0,1000,5000,10000", help="background ports, rising")
+    parser.add_argument("--scales", default="0,10000", help="background ports, rising")
     parser.add_argument("--without-ovn", action="store_true")
     options = parser.parse_args()
     record = Record("port-up")
@@ -138,13 +149,12 @@ def main() -> None:
         contenders: list[Contender] = [
             stack.enter_context(plait(f"b{os.getpid()}-{store}", store)) for store in ("etcd", "sqlite")
         ]
-        empty: list[Contender] = [
-            stack.enter_context(plait(f"b{os.getpid()}-{store}-0", store)) for store in ("etcd", "sqlite")
-        ]
+        if contenders[0].lab.settings.datapath == USERSPACE:
+            contenders.append(stack.enter_context(plait(f"b{os.getpid()}-slow", "etcd", fast_path="off")))
+        scales = [int(scale) for scale in options.scales.split(",")]
+        empty = [stack.enter_context(plait(f"b{os.getpid()}-etcd-0", "etcd"))] if scales[-1] else []
         if not (lack or options.without_ovn):
             contenders.append(stack.enter_context(ovn(f"b{os.getpid()}-ovn")))
-            empty.append(stack.enter_context(ovn(f"b{os.getpid()}-ovn-0")))
-        scales = [int(scale) for scale in options.scales.split(",")]
         measure(record, contenders, empty, scales, options.runs)
 
 

@@ -6,6 +6,7 @@ from typing import Protocol as Interface
 
 from frame.contender import Contender
 from frame.plait import Plait, plait_lab
+from plait.lab.lab import Lab
 from plait.model.policy import Direction, Protocol
 
 GROUP = "all"
@@ -24,7 +25,7 @@ class Filtering(Contender, Interface):
         ...
 
     def withdraw(self, port: int) -> None:
-        """Remove the rule of `port`."""
+        """Remove the rule of `port`, by its id."""
         ...
 
 
@@ -34,9 +35,13 @@ class FilteringPlait(Plait):
     groups = (GROUP,)
     most_members = 1_000_000
 
+    def __init__(self, lab: Lab, store: str) -> None:
+        super().__init__(lab, store, {})
+        self._rules: dict[int, str] = {}
+
     def permit(self, port: int, *, from_group: bool) -> None:
         remote = GROUP if from_group else None
-        self.lab.frontend.run(
+        self._rules[port] = self.lab.frontend.run(
             lambda intent: intent.rules.add(
                 GROUP,
                 Direction.INGRESS,
@@ -45,10 +50,10 @@ class FilteringPlait(Plait):
                 ports=(port, port),
                 remote_group=remote,
             )
-        )
+        ).id
 
     def withdraw(self, port: int) -> None:
-        self.lab.frontend.run(lambda intent: intent.rules.remove(GROUP, f"udp-{port}"))
+        self.lab.frontend.run(lambda intent: intent.rules.remove(GROUP, self._rules.pop(port)))
 
 
 @contextmanager
@@ -56,4 +61,4 @@ def filtering_plait(lab_name: str, store: str) -> Iterator[FilteringPlait]:
     """As `plait`, with a group that every port is put into."""
     with plait_lab(lab_name, store) as lab:
         lab.frontend.run(lambda intent: intent.groups.create(GROUP, isolated=True))
-        yield FilteringPlait(lab, store, {})
+        yield FilteringPlait(lab, store)

@@ -26,7 +26,7 @@ class Plait:
     """Groups of every port."""
 
     def __init__(self, lab: Lab, store: str, options: dict[str, str | int | float | bool | None]) -> None:
-        self.name = f"Plait, {store}"
+        self.name = f"Plait, {store}" + (", no fast path" if options.get("fast_path") == "off" else "")
         self.lab = lab
         self._options = options
         self._anchors = 0
