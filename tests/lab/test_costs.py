@@ -36,7 +36,6 @@ PORT = {
     "netlink requests": 9,
     "new devices": 2,  # The fast path's link.
 }
-OF_EACH_PORT = "flow-mods", "netlink requests", "new devices"
 _SENT = {
     "OVSDB transactions": re.compile(r'<UNIX.*\\"method\\":\\"transact'),
     # OpenFlow 1.4: the opening of a bundle, and the experimenter's message that flushes a zone.
@@ -176,7 +175,10 @@ def test_the_first_port_of_a_network_on_its_host(lab: Lab) -> None:
 
 
 def test_several_ports_share_their_round_trips(lab: Lab) -> None:
-    assert_within(cost_of_ports(lab, 6, "near"), PORT | {what: 6 * PORT[what] for what in OF_EACH_PORT})
+    assert_within(
+        cost_of_ports(lab, 6, "near"),
+        PORT | {"flow-mods": 6 * 19, "new devices": 6 * 2, "netlink requests": 4 + 6 * 5},
+    )
 
 
 def test_a_rule_and_its_removal(lab: Lab) -> None:

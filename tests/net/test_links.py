@@ -6,8 +6,11 @@ from collections.abc import Iterator
 import pytest
 from tests.net.conftest import run
 
+from plait.features.fastpath.bpf.veth import FastPathLink, make_links
 from plait.net import links
+from plait.net.isolation import is_sealed
 from plait.net.namespaces import inside
+from plait.net.netlink_messages import request_change
 from plait.net.offloads import FLUSH_AFTER_NS
 
 HOST, CONTAINER = (f"links-{os.getpid()}-{of}" for of in ("host", "container"))
@@ -51,3 +54,26 @@ def test_a_link_to_the_kernel_s_datapath_keeps_its_offloads() -> None:
 
     on = offloads(CONTAINER, "kernel")
     assert (on["tx-checksumming"], on["generic-receive-offload"]) == (True, False)
+
+
+def test_links_of_the_fast_path_are_made_together_and_fail_alone() -> None:
+    wanted = {FastPathLink("h1", f"tap{number}"): 1400 for number in range(70)}
+    half_made, refused, last = list(wanted)[-3:]
+    wanted[refused] = 10
+    inside(HOST, lambda: request_change(*links.veth_request(half_made.to_switch, half_made.inner)))
+
+    failures = inside(HOST, lambda: make_links(wanted))
+
+    assert failures == {refused: "its link to the switch can't be created: Invalid argument"}
+    states = inside(HOST, links.states)
+    assert {link for link in wanted if link.inner in states} == wanted.keys() - {refused}
+    for link in (half_made, last):
+        ends = link.to_switch, link.inner
+        assert [(states[end].is_up, states[end].mtu_bytes) for end in ends] == [(True, 1400), (True, 65535)]
+        assert all(inside(HOST, lambda end=end: is_sealed(end)) for end in ends)
+        assert not any(offloads(HOST, end)["tx-checksumming"] for end in ends)
+        assert offloads(HOST, link.inner)["generic-receive-offload"]
+        timer = run("ip", "netns", "exec", HOST, "cat", f"/sys/class/net/{link.inner}/gro_flush_timeout")
+        assert int(timer) == FLUSH_AFTER_NS
+    assert inside(HOST, lambda: make_links({last: 1300})) == {}
+    assert inside(HOST, links.states)[last.to_switch] == states[last.to_switch], "a whole link stays as it is"

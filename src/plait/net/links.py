@@ -30,6 +30,7 @@ from plait.net.netlink_messages import (
     DUMP,
     EXCLUSIVELY,
     REPLACE,
+    Request,
     ask,
     attribute,
     attributes,
@@ -84,6 +85,7 @@ class LinkState(msgspec.Struct, frozen=True):
     kind: str
     leads_away: bool
     mtu_bytes: int
+    is_up: bool
 
 
 class Route(msgspec.Struct, frozen=True):
@@ -121,17 +123,12 @@ def make_veth(
     `offload`: leave checksums to the receiver; the switch has to support that (see `checksum_offload_off`).
     Raises LinkUnusable; then nothing was created.
     """
-    peer = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, interface)
-    there = -1
+    peer, there = b"", -1
     try:
         if namespace is not None:
             there = inside(namespace, lambda: os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC))
-            peer += attribute(_IFLA_NET_NS_FD, struct.pack("=I", there))
-        kind = attribute(_IFLA_INFO_KIND, b"veth") + attribute(
-            _IFLA_INFO_DATA, attribute(_VETH_INFO_PEER, peer)
-        )
-        made = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, device) + attribute(_IFLA_LINKINFO, kind)
-        request_change(_RTM_NEWLINK, CREATE | EXCLUSIVELY, made)
+            peer = attribute(_IFLA_NET_NS_FD, struct.pack("=I", there))
+        request_change(*veth_request(device, interface, of_peer=peer))
     except FileExistsError:
         where = "on this host" if namespace is None else f"in {namespace}"
         raise LinkUnusable(
@@ -146,6 +143,28 @@ def make_veth(
     if not offload:
         _or_remove(device, lambda: checksum_offload_off(device))
         _or_remove(device, lambda: _within(namespace, lambda: _receive_frames(interface)))
+
+
+def veth_request(device: str, peer: str, *, of_peer: bytes = b"") -> Request:
+    """Return the request for a new pair, which is down. `of_peer`: further attributes of that end."""
+    other = attribute(_VETH_INFO_PEER, _named(peer) + of_peer)
+    kind = attribute(_IFLA_INFO_KIND, b"veth") + attribute(_IFLA_INFO_DATA, other)
+    return _RTM_NEWLINK, CREATE | EXCLUSIVELY, _named(device) + attribute(_IFLA_LINKINFO, kind)
+
+
+def up_request(device: str, alias: str, mtu_bytes: int | None = None) -> Request:
+    """Return the request of `bring_up`, for a device that is sealed."""
+    mtu = b"" if mtu_bytes is None else attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
+    return _RTM_SETLINK, 0, _named(device, _IFF_UP | _IFF_NOARP) + _text(_IFLA_IFALIAS, alias) + mtu
+
+
+def mtu_request(device: str, mtu_bytes: int) -> Request:
+    return _RTM_SETLINK, 0, _named(device) + attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
+
+
+def _named(device: str, flags: int = 0) -> bytes:
+    """Return the beginning of a request that names a device, and sets these flags."""
+    return _LINK.pack(0, 0, 0, flags, flags) + _text(_IFLA_IFNAME, device)
 
 
 def make_vlan(parent: str, tag: int, interface: str, namespace: str | Path) -> None:
@@ -189,7 +208,7 @@ def make_tap(device: str, *, alias: str, owner: int | None = None) -> None:
     bring_up(device, alias)
 
 
-def bring_up(device: str, alias: str, *, mtu_bytes: int | None = None) -> None:
+def bring_up(device: str, alias: str) -> None:
     """Name the owner in the alias, and bring the host's end up: the host itself neither sends nor answers.
 
     Raises LinkUnusable; then the link is removed.
@@ -198,19 +217,15 @@ def bring_up(device: str, alias: str, *, mtu_bytes: int | None = None) -> None:
     def take() -> None:
         if unsealed := seal([device]):
             raise OSError(errno.EPERM, unsealed[device])
-        flags = _IFF_UP | _IFF_NOARP
-        head = _LINK.pack(0, 0, socket.if_nametoindex(device), flags, flags)
-        mtu = b"" if mtu_bytes is None else attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
-        request_change(_RTM_SETLINK, 0, head + _text(_IFLA_IFALIAS, alias) + mtu)
+        request_change(*up_request(device, alias))
 
     _or_remove(device, take)
 
 
 def remove(device: str, namespace: str | Path | None = None) -> bool:
     """Remove a link, both its ends; False if there is none. Raises OSError."""
-    named = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, device)
     try:
-        _within(namespace, lambda: request_change(_RTM_DELLINK, 0, named))
+        _within(namespace, lambda: request_change(_RTM_DELLINK, 0, _named(device)))
     except OSError as error:
         if error.errno == errno.ENODEV:
             return False
@@ -233,10 +248,10 @@ def exists(device: str, namespace: str | Path | None = None) -> bool:
 
 def state(device: str) -> LinkState | None:
     """Return one device here; None if there is none. Raises OSError."""
-    wanted = _LINK.pack(0, 0, 0, 0, 0) + _text(_IFLA_IFNAME, device)
     try:
         found = [
-            _state(body)[1] for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, wanted)
+            _state(body)[1]
+            for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
         ]
     except OSError as error:
         if error.errno == errno.ENODEV:
@@ -372,8 +387,7 @@ def set_up(
 def set_mtu(interface: str, mtu_bytes: int) -> None:
     """Set the MTU of an interface here that another program configures. Raises LinkUnusable."""
     try:
-        head = _LINK.pack(0, 0, socket.if_nametoindex(interface), 0, 0)
-        request_change(_RTM_SETLINK, 0, head + attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes)))
+        request_change(*mtu_request(interface, mtu_bytes))
     except OSError as error:
         raise LinkUnusable(
             f"the MTU of interface {interface!r} can't be set to {mtu_bytes}: {_reason(error)}"
@@ -453,11 +467,13 @@ def _or_remove(device: str, work: Callable[[], None]) -> None:
 
 def _state(body: bytes) -> tuple[str, LinkState]:
     fields = dict(attributes(body[_LINK.size :]))
-    index = _LINK.unpack_from(body)[2]
+    _, _, index, flags, _ = _LINK.unpack_from(body)
     about = dict(attributes(fields.get(_IFLA_LINKINFO, b"")))
     kind = about.get(_IFLA_INFO_KIND, b"").rstrip(b"\0").decode(errors="replace")
     mtu_bytes = int.from_bytes(fields.get(_IFLA_MTU, b""), sys.byteorder)
-    return _name(fields), LinkState(index, kind, _IFLA_LINK_NETNSID in fields, mtu_bytes)
+    return _name(fields), LinkState(
+        index, kind, _IFLA_LINK_NETNSID in fields, mtu_bytes, bool(flags & _IFF_UP)
+    )
 
 
 def _name(fields: dict[int, bytes]) -> str:

@@ -7,7 +7,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 DUMP = 0x300
@@ -18,9 +18,14 @@ _HEADER = struct.Struct("=IHHII")  # nlmsghdr: length, type, flags, sequence, po
 _ATTRIBUTE = struct.Struct("=HH")  # nlattr: length, type
 _REQUEST, ACKNOWLEDGE = 0x1, 0x4
 _ERROR, _DONE = 2, 3
+_TOGETHER = 64
+"""Requests whose answers fit into a socket's default buffer."""
 _SO_RCVBUFFORCE = 33
 _NOTICES_BYTES = 8 << 20
 """Unread notices of a socket. The kernel's default holds fewer than ten new veth pairs cause."""
+
+Request = tuple[int, int, bytes]
+"""The type, flags and body of a message."""
 
 
 def request_change(kind: int, flags: int, body: bytes) -> None:
@@ -29,11 +34,30 @@ def request_change(kind: int, flags: int, body: bytes) -> None:
         pass
 
 
+def request_changes(requests: Sequence[Request]) -> dict[int, OSError]:
+    """As `request_change`, with one system call for many; return the refusals by position. Raises OSError."""
+    refusals = {}
+    with socket.socket(
+        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE
+    ) as kernel:
+        for first in range(0, len(requests), _TOGETHER):
+            portion = requests[first : first + _TOGETHER]
+            kernel.send(b"".join(_message(kind, flags | ACKNOWLEDGE, body) for kind, flags, body in portion))
+            for position in range(first, first + len(portion)):
+                if code := -struct.unpack_from("=i", kernel.recv(4096), _HEADER.size)[0]:
+                    refusals[position] = OSError(code, os.strerror(code))
+    return refusals
+
+
+def _message(kind: int, flags: int, body: bytes) -> bytes:
+    return _HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 1, 0) + body
+
+
 def ask(protocol: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield (type, body) of each message of the answer, until the kernel marks its end."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol) as kernel:
         kernel.bind((0, 0))
-        kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 1, 0) + body)
+        kernel.send(_message(kind, flags, body))
         while True:
             data = kernel.recv(256 * 1024)
             for answer, payload in messages(data):

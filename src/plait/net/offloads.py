@@ -8,6 +8,8 @@ import fcntl
 import os
 import socket
 import struct
+from collections.abc import Iterable
+from itertools import product
 
 FLUSH_AFTER_NS = 20_000
 """The time that a frame may wait for the next one; a frame on a quiet line does not wait."""
@@ -44,10 +46,21 @@ def gather_segments(device: str) -> None:
     The kernel then acknowledges several segments at once, and fewer packets go back through the switch. It
     needs a timer, without which the kernel would process every frame as soon as it arrives. Raises OSError.
     """
+    gathering_on(device)
+    set_gathering_timers([device])
+
+
+def gathering_on(device: str) -> None:
+    """The first half of `gather_segments`. Raises OSError."""
     _ethtool(device, _SGRO, 1)
+
+
+def set_gathering_timers(names: Iterable[str]) -> None:
+    """The second half of `gather_segments`, of which the kernel sends no notice. Raises OSError."""
     devices = _devices()
+    settings = ("gro_flush_timeout", FLUSH_AFTER_NS), ("napi_defer_hard_irqs", 1)
     try:
-        for setting, value in (("gro_flush_timeout", FLUSH_AFTER_NS), ("napi_defer_hard_irqs", 1)):
+        for device, (setting, value) in product(names, settings):
             file = os.open(f"class/net/{device}/{setting}", os.O_WRONLY | os.O_CLOEXEC, dir_fd=devices)
             try:
                 os.write(file, str(value).encode())

@@ -45,6 +45,7 @@ from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
 from plait.net.links import LinkState, LinkUnusable
+from plait.net.netlink_messages import request_changes
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
@@ -119,7 +120,7 @@ class FastPathLinks(Part):
         has_inherited = False
         for device in self._unclaimed:
             with suppress(OSError):  # Without its device, it is removed when the view is complete.
-                indexes = FastPathLink(self._place, device).make()
+                indexes = FastPathLink(self._place, device).indexes()
                 has_inherited = has_inherited or programs.inherit(indexes.device)
                 programs.lead(*indexes)
         self._has_programs.set()
@@ -260,28 +261,31 @@ class FastPathLinks(Part):
                 self._engine.faults.set(f"fast path link {device}", text)
 
     async def _join(self, programs: Programs, states: Mapping[str, LinkState]) -> dict[str, str]:
-        """Give devices their MTUs and links, and let their ports learn. Return why that failed for some.
-
-        Links are made without a pause, because Open vSwitch reads all devices of the host again and again
-        while any of them changes.
-        """
+        """Give devices their MTUs and links, and let their ports learn. Return why that failed for some."""
+        mtus = {device: self._mtus.get(device, state.mtu_bytes) for device, state in states.items()}
+        resized = [device for device, state in states.items() if state.mtu_bytes != mtus[device]]
+        unlinked = [FastPathLink(self._place, device) for device in states if device not in self._indexes]
         failures: dict[str, str] = {}
 
-        def make_all() -> dict[str, Indexes]:
+        def make() -> dict[str, Indexes]:
+            for position, error in request_changes(
+                [links.mtu_request(each, mtus[each]) for each in resized]
+            ).items():
+                device = resized[position]
+                failures[device] = f"its MTU can't be set to {mtus[device]}: {error.strerror}"
+            wanted = {link: mtus[link.device] for link in unlinked if link.device not in failures}
+            failures.update((link.device, reason) for link, reason in veth.make_links(wanted).items())
             made = {}
-            for device, state in states.items():
+            for link in (each for each in wanted if each.device not in failures):
                 try:
-                    if self._mtus.get(device, state.mtu_bytes) != state.mtu_bytes:
-                        links.set_mtu(device, self._mtus[device])
-                    if (indexes := self._indexes.get(device)) is None:
-                        programs.lead(*(indexes := FastPathLink(self._place, device).make()))
-                    made[device] = indexes
-                except (OSError, LinkUnusable) as error:
-                    failures[device] = str(error)
+                    programs.lead(*(indexes := link.indexes()))
+                    made[link.device] = indexes
+                except OSError as error:
+                    failures[link.device] = str(error)
             return made
 
-        self._indexes |= (made := await to_its_end(make_all))
-        self._note_states(programs, {device: states[device] for device in made})
+        self._indexes |= await to_its_end(make)
+        self._note_states(programs, {each: state for each, state in states.items() if each not in failures})
         return failures
 
     def _note_states(self, programs: Programs, states: Mapping[str, LinkState]) -> None:

@@ -6,6 +6,7 @@ A link's ends are named after the device, so that nothing has to be remembered. 
 import hashlib
 import re
 import socket
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -13,7 +14,10 @@ from typing import NamedTuple
 from plait.features.fastpath.bpf.libbpf import Direction, detach
 from plait.net import links
 from plait.net.appctl import control_socket
+from plait.net.isolation import seal
 from plait.net.netlink import device_mtu_bytes
+from plait.net.netlink_messages import Request, request_changes
+from plait.net.offloads import checksum_offload_off, gathering_on, set_gathering_timers
 from plait.net.packet_sizes import set_joined
 from plait.net.packet_sockets import tune
 
@@ -45,23 +49,61 @@ class FastPathLink:
     def __init__(self, place: str, device: str) -> None:
         digest = hashlib.blake2b(f"{place} {device}".encode(), digest_size=6).hexdigest()
         self.to_switch, self.inner = f"{_PREFIX}{digest}", f"fk{digest}"
-        self._device = device
-        self._alias = _alias(place) + device
+        self.device = device
+        self.alias = _alias(place) + device
 
-    def make(self) -> Indexes:
-        """Create the link if it is missing. The device must exist. Raises LinkUnusable, OSError."""
-        device = socket.if_nametoindex(self._device)
-        if not links.exists(self.to_switch):
-            # Packets to the switch have no offloads, so the kernel segments them and fills in their
-            # checksums.
-            links.make_veth(self.to_switch, self.inner, alias=self._alias)
-            links.bring_up(self.inner, self._alias, mtu_bytes=_LARGEST_MTU)
-        return Indexes(device, socket.if_nametoindex(self.inner))
+    def indexes(self) -> Indexes:
+        """Raises OSError if the device or its link is missing."""
+        return Indexes(socket.if_nametoindex(self.device), socket.if_nametoindex(self.inner))
 
     def remove(self) -> None:
         """Remove it; a missing one is no error."""
         with suppress(OSError):
             links.remove(self.to_switch)
+
+
+def make_links(wanted: Mapping[FastPathLink, int]) -> dict[FastPathLink, str]:
+    """Create or complete links with these MTUs; return why that failed for some. Raises OSError.
+
+    After each change of a device, Open vSwitch reads all devices, and holds the kernel's lock that the next
+    change needs. So each step is taken for all links, by as few system calls as possible.
+    """
+    failures: dict[FastPathLink, str] = {}
+
+    def request(of: Callable[[FastPathLink], Request], these: Iterable[FastPathLink]) -> None:
+        asked = [link for link in these if link not in failures]
+        for position, error in request_changes([of(link) for link in asked]).items():
+            failures[asked[position]] = error.strerror or str(error)
+
+    states = {link: links.state(link.inner) if links.exists(link.inner) else None for link in wanted}
+    # An agent that was killed may have left some that are down.
+    new = [link for link, state in states.items() if state is None or not state.is_up]
+    if not new:
+        return {}
+    request(
+        lambda link: links.veth_request(link.to_switch, link.inner),
+        (each for each in new if not states[each]),
+    )
+    for link in new:
+        for reason in seal([link.to_switch, link.inner]).values():
+            failures.setdefault(link, reason)
+    # Without this (before Linux 5.13) a link works, but more slowly.
+    with suppress(OSError):
+        set_gathering_timers(link.inner for link in new if link not in failures)
+    for link in new:
+        try:
+            # Packets to the switch have no offloads, so the kernel segments them and fills in checksums.
+            checksum_offload_off(link.to_switch)
+            checksum_offload_off(link.inner)
+        except OSError as error:
+            failures.setdefault(link, error.strerror or str(error))
+        with suppress(OSError):
+            gathering_on(link.inner)
+    request(lambda link: links.up_request(link.to_switch, link.alias, wanted[link]), new)
+    request(lambda link: links.up_request(link.inner, link.alias, _LARGEST_MTU), new)
+    for link in failures:
+        link.remove()
+    return {link: f"its link to the switch can't be created: {reason}" for link, reason in failures.items()}
 
 
 def is_end(device: str) -> bool:
