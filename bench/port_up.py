@@ -24,7 +24,7 @@ from frame import plan
 from frame.contender import Contender
 from frame.figures import at_most
 from frame.meters import wait_calm
-from frame.parts import PARTS, Onlooker
+from frame.parts import PARTS, CpuMeter, Observer, Onlooker
 from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import missing, ovn
@@ -34,10 +34,10 @@ from plait.net.vswitch.types import USERSPACE
 
 TIMES_OVN = {0: 1.0, 10_000: 0.25}
 FLAT = 1.3
-PARTS_RUNS = 5
+PARTS_RUNS = 9
 
 
-def port_up_ms(contender: Contender, far: Endpoint, number: int, onlooker: Onlooker | None = None) -> float:
+def port_up_ms(contender: Contender, far: Endpoint, number: int, onlooker: Observer | None = None) -> float:
     """Milliseconds of one new port; leaves nothing behind."""
     new = plan.container(contender.lab, f"new{number}", "h1", number=100 + number)
     plan.acquaint(new, far)
@@ -119,8 +119,13 @@ def show(record: Record, took: Mapping[Contender, Sequence[float]], scale: int) 
 def parts(
     record: Record, contenders: Sequence[Contender], fars: dict[str, Endpoint], scale: int, number: int
 ) -> int:
-    """Where the time goes in Plait on etcd: milliseconds from the call to each step."""
+    """Where the time goes: the CPU time of each kind of process, and the steps of Plait on etcd."""
     for contender in contenders:
+        meter = CpuMeter(contender.lab)
+        for _ in range(PARTS_RUNS):
+            port_up_ms(contender, fars[contender.lab.name], number := number + 1, meter)
+        for kind, values in sorted(meter.took_ms.items()):
+            record.add(f"port-up, CPU of {kind}", values, who=contender.name, at=f"{scale:,} ports")
         if not isinstance(contender, Plait) or contender.name != "Plait, etcd":
             continue
         with Onlooker(contender.lab) as onlooker:

@@ -10,12 +10,14 @@ import asyncio
 import calendar
 import re
 import time
+from collections import Counter, defaultdict
 from contextlib import aclosing
 from pathlib import Path
 from types import TracebackType
-from typing import Any
+from typing import Any, Protocol
 
 from frame import plan
+from frame.meters import cpu_s, pids
 from plait.intent import Intent
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
@@ -36,6 +38,47 @@ _FLOWS = re.compile(r"^(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)\.(\d{3}): .*FLOW_MONIT
 _ATTACHED = re.compile(
     r"^(\d{4}-\d\d-\d\d)T(\d\d:\d\d:\d\d)\.(\d{3})Z\|.*bridge br-int: added interface", re.MULTILINE
 )
+_KINDS = {
+    "agent": "hosts' daemons",
+    "ovn-controller": "hosts' daemons",
+    "ovs-vswitchd": "switches",
+    "ovsdb-server": "switches",
+}
+
+
+class Observer(Protocol):
+    """Is told when the frontend's call begins and returns, and when the first reply came."""
+
+    def begin(self) -> None: ...
+
+    def returned(self) -> None: ...
+
+    def end(self, answered_at: float) -> None: ...
+
+
+class CpuMeter:
+    """The CPU time of a lab's processes in every run, by their kind."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.took_ms: defaultdict[str, list[float]] = defaultdict(list)
+        self._pids = pids(lab)
+        self._before: Counter[str] = Counter()
+
+    def begin(self) -> None:
+        self._before = self._used_us()
+
+    def returned(self) -> None:
+        pass
+
+    def end(self, answered_at: float) -> None:
+        for kind, used_us in (self._used_us() - self._before).items():
+            self.took_ms[kind].append(used_us / 1000)
+
+    def _used_us(self) -> Counter[str]:
+        used: Counter[str] = Counter()
+        for name, pid in self._pids.items():
+            used[_KINDS.get(name.rpartition("/")[2], "central daemons")] += round(1e6 * cpu_s(pid))
+        return used
 
 
 class Onlooker:
