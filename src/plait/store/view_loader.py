@@ -13,7 +13,7 @@ The loader does no I/O. An agent gives it the changes that it watches (`agent/fe
 command the records that it has read once (`intent/lookup/reading.py`). The records below each prefix are
 those that `kinds.py` declares.
 
-Rule 1: one source for each record.
+Rule 1: one source for each record. A floating IP moves between networks, and stays while one of them has it.
 Rule 2: a security group enters the view whole: it waits until the sources that its records name were read.
 Rule 3: an empty snapshot counts as read, so nothing waits for an object that does not exist.
 """
@@ -28,6 +28,7 @@ from plait import features
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Port
+from plait.model.external import FloatingAddress
 from plait.model.policy import Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.needs import Needs, RouterAddress, needs
@@ -201,6 +202,7 @@ class NetworkSource(Source):
     def __init__(self, id: str, loader: "ViewLoader") -> None:
         super().__init__(id, loader)
         self.places: dict[str, RouterAddress] = {}
+        self._floating: set[str] = set()
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
@@ -214,6 +216,29 @@ class NetworkSource(Source):
                 self.places.pop(place, None)
             elif folder == "router" and value is not None:
                 self.places[place] = _place(place, value)
+
+    def release(self, is_complete: Callable[[str], bool]) -> list[Change]:
+        return list(map(self._with_copies, super().release(is_complete)))
+
+    def leave(self) -> list[Change]:
+        return list(map(self._with_copies, super().leave()))
+
+    def _with_copies(self, change: Change) -> Change:
+        """Return a floating IP's change as its newest copy, because networks report a move in any order."""
+        if change.type is not FloatingAddress:
+            return change
+        copies = self._loader.floating.pop(change.id, {})
+        copies.pop(self.id, None)
+        self._floating.discard(change.id)
+        if change.value is not None:
+            copies[self.id] = change
+            self._floating.add(change.id)
+        if copies:
+            self._loader.floating[change.id] = copies
+        return next(reversed(copies.values()), change)
+
+    def _in_view(self) -> Iterator[Subject]:
+        return iter(dict.fromkeys((*super()._in_view(), *((FloatingAddress, id) for id in self._floating))))
 
 
 def _place(place: str, value: bytes) -> RouterAddress:
@@ -351,6 +376,8 @@ class ViewLoader:
         self.kinds = kinds or flow_sources()
         self.decoder = decoder or RecordDecoder()
         self.sources: dict[str, Source] = {}
+        self.floating: dict[str, dict[str, Change]] = {}
+        """The copies of each floating IP, by network, the newest last."""
 
     def get(self, kind: type[S], id: str) -> S | None:
         """Return a source, while it is open."""
