@@ -62,7 +62,10 @@ def backend(draw: st.DrawFn) -> tuple[str, Backend]:
 @st.composite
 def health(draw: st.DrawFn) -> tuple[str, BackendHealth]:
     health = BackendHealth(
-        service=draw(_services), port=draw(st.sampled_from(BACKENDS)), host="h2", is_alive=draw(st.booleans())
+        service=draw(_services),
+        port=draw(st.sampled_from((*BACKENDS, *map(",".join, BY_ADDRESS)))),
+        host="h2",
+        is_alive=draw(st.booleans()),
     )
     return health.id, health
 

@@ -6,6 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 from tests.histories.worlds import ME, full_world
 from tests.pinned.world import HOSTS, World
+from tests.trace import test_backends
 from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 from tests.trace.test_gateway_routes import routing
@@ -15,6 +16,7 @@ from plait.features.devices.model import LINK_PREFIX
 from plait.features.domains.view import DomainAddress
 from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
+from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import OtherNames, Port
@@ -22,9 +24,11 @@ from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
 from plait.model.policy import Direction, Rule
 from plait.model.segments import DirectLink, DirectRange
+from plait.model.services import Check, HealthCheck
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Change,
+    HostServices,
     LearnedAddresses,
     Neighbour,
     Observed,
@@ -52,6 +56,15 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
     yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))
+    checked = (
+        replace(test_backends.SHOP, health=HealthCheck(Check.TCP)),
+        test_backends.at(*test_backends.MACHINE),
+    )
+    there = (
+        *test_backends.changes(*checked),
+        Change(HostServices, "", HostServices(SERVICES_OFPORT, SERVICES_MAC)),
+    )
+    yield "outside, with a checked address", outside_scene.view_of("h1", *there)
     numbered = DirectConnection("h3", 50001, ConnectionEnds(4, "udp", "blue1", 53, "red3", 7), 7)
     single = DirectLink(
         direct_scene.PHYSICAL, "02:dd:00:00:00:03", (DirectRange("172.17.0.3/32", "172.17.0.254"),)

@@ -31,7 +31,7 @@ from plait.model.external import Publication, RouterGateway, V6Egress
 from plait.model.host_uplink import PHYSICAL
 from plait.model.policy import Protocol
 from plait.model.routers import Router, StaticRoute
-from plait.model.services import Backend, Service, ServicePort
+from plait.model.services import Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Uplinks
 
@@ -151,7 +151,36 @@ def test_an_endpoint_reaches_a_machine_by_its_own_hosts_published_port(version: 
 
 
 @both
-@pytest.mark.parametrize("inside", [(at(B.ip, B.ip6),), (at(*MACHINE), routed_by(B))])
+def test_a_published_port_reaches_an_endpoint_by_its_address(version: int) -> None:
+    for each in (A, B):
+        entered = arrived(enter(hosts_with(at(each.ip, each.ip6)), version), each)
+        assert ends_of(entered) == ends_of(tcp(of(version, CLIENT), 5000, address(each, version), 8080))
+
+
+CHECKED = replace(SHOP, health=HealthCheck(Check.TCP))
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "chosen"),
+    [
+        ({}, B),
+        ({B: ("h2", False)}, C),
+        ({C: ("h1", True)}, C),
+        ({B: ("gone", True), C: ("h1", True)}, C),
+        ({B: ("h2", True), C: ("h1", True)}, B),
+        ({B: ("gone", False), C: ("h1", False)}, B),
+    ],
+)
+def test_an_unchecked_address_gets_connections_only_if_no_checked_one_lives(verdicts, chosen: Inside) -> None:
+    healths = (
+        BackendHealth(service="shop", port=each.ip, host=host, is_alive=is_alive)
+        for each, (host, is_alive) in verdicts.items()
+    )
+    delivered(ask(hosts_with(CHECKED, at(B.ip), at(C.ip, slot=1), *healths), A, 4), chosen)
+
+
+@both
+@pytest.mark.parametrize("inside", [(at(*MACHINE), routed_by(B))])
 def test_a_published_port_skips_an_address_that_is_routed_inside(
     version: int, inside: tuple[Backend | Router, ...]
 ) -> None:

@@ -375,9 +375,12 @@ def test_one_more_backend_is_no_more_flows_beside_those_that_drain() -> None:
 
 def test_where_clients_stay_with_their_backend_a_second_choice_has_all_slots() -> None:
     takers = [None, "a", None, "b"]
-    assert second_choice(SHOP, takers) == ["a", "b"]
+    assert second_choice(SHOP, SHOP.ports[0], takers) == ["a", "b"]
     sticky = msgspec.structs.replace(SHOP, affinity=Affinity.CLIENT)
-    assert second_choice(sticky, takers) == ["a", "a", "b", "b"]
+    assert second_choice(sticky, SHOP.ports[0], takers) == ["a", "a", "b", "b"]
+    first, second, *_ = SHOP.ports
+    one = msgspec.structs.replace(SHOP, sticky_ports=((first.protocol, first.number),))
+    assert [len(second_choice(one, each, takers)) for each in (first, second)] == [4, 2]
 
 
 def test_a_slot_that_was_free_is_taken_without_touching_the_hash() -> None:

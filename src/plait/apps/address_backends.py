@@ -7,23 +7,29 @@ and that of SNAT, and a tracker has to forget the one before it looks up the oth
     HAIRPIN    to the address   --> its connection is forgotten --> EGRESS
     RESTORE    from the address --> the same --> the service's connection (`service_connections.py`)
 
-A published port reaches the address only by its own external network (`published.py`).
+A published port reaches an endpoint's address like a port, and any other address only by its own external
+network (`published.py`).
 """
 
 from collections.abc import Iterator
 
 from plait.model.entities import Network
 from plait.model.routers import Router
-from plait.model.services import Service
+from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.model.view.packet_path import is_outward, longest_route, router_to
+from plait.model.view.packet_path import is_outward, longest_route, network_of, router_to
+from plait.model.view.records import ResolvedEndpoint
+
+
+def _is_on_link(lens: Lens, service: Service, address: str) -> bool:
+    return any(span(each.prefix).covers(span(address)) for each in lens.subnets(service.network))
 
 
 def _routers(lens: Lens, service: Service, address: str) -> list[Router]:
     """Return the routers on the service's network for the address's IP version; none if it is on-link."""
     wanted = span(address)
-    if any(span(each.prefix).covers(wanted) for each in lens.subnets(service.network)):
+    if _is_on_link(lens, service, address):
         return []
     ids = {each.router for each in lens.interfaces_on(service.network) if each.version == wanted.version}
     return [router for id in sorted(ids) if (router := lens.router(id)) is not None]
@@ -32,6 +38,31 @@ def _routers(lens: Lens, service: Service, address: str) -> list[Router]:
 def router_for(lens: Lens, service: Service, address: str) -> Router | None:
     """Return the router that takes packets from the service's own network to the address."""
     return router_to(address, _routers(lens, service, address), lens.routes)
+
+
+def network_for(lens: Lens, service: Service, address: str) -> str | None:
+    """Return the network with the address's subnet, if the service's own network leads there."""
+    if _is_on_link(lens, service, address):
+        return service.network
+    router = router_for(lens, service, address)
+    return None if router is None else network_of(address, lens.routes(router.id))
+
+
+def holder_of(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
+    """Return the endpoint of this host that the service's clients reach at the address."""
+    network = network_for(lens, service, address)
+    return None if network is None else lens.holder(network, address)
+
+
+def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -> ResolvedEndpoint | None:
+    """Return the endpoint, on any host, of a backend's port or address.
+
+    An address has none in a network with on-demand lookup, because hosts would not agree on it.
+    """
+    if backend.port is not None:
+        return lens.endpoint(backend.port)
+    network = network_for(lens, service, address)
+    return None if network is None or lens.asks(network) else lens.endpoint_at(network, address)
 
 
 def leaves_by(lens: Lens, service: Service, address: str, external: Network) -> Router | None:

@@ -28,7 +28,7 @@ BACKEND has replaced the service's address by a backend's before. NEIGHBOUR drop
 itself.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import cycle
 from typing import Literal, NamedTuple, TypeVar
@@ -48,7 +48,7 @@ from plait.flows.registers import LINK, NETWORK, ROUTER, SERVICE
 from plait.model.host_uplink import addresses_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.services import Affinity, Backend, Service, ServicePort
+from plait.model.services import Backend, BackendHealth, Service, ServicePort, passed_over
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
@@ -136,7 +136,22 @@ def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
 def taking_of(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
     """The backends that take new connections."""
     living = [each for each in backends if not each.is_draining and is_living(lens, service, each)]
-    return lens.attended(living, lambda each: each.port)
+    unchecked = unchecked_of(lens, service, living)
+    return lens.attended([each for each in living if each.key not in unchecked], lambda each: each.port)
+
+
+def unchecked_of(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
+    """See `passed_over`."""
+    if all(each.port is not None for each in backends):
+        return set()
+    living = [each for each in backends if not each.is_draining and is_living(lens, service, each)]
+    return passed_over(service, living, lambda each: health_of_address(lens, each) is not None)
+
+
+def health_of_address(lens: Lens, backend: Backend) -> BackendHealth | None:
+    """Return the health of a backend by address, unless the host that has checked it is gone."""
+    health = lens.backend_health(backend.service, backend.key)
+    return None if health is None or lens.host(health.host) is None else health
 
 
 class Target(NamedTuple):
@@ -171,11 +186,11 @@ def dealt(
 def is_living(lens: Lens, service: Service, backend: Backend) -> bool:
     """Whether packets reach the backend, and its health check has not failed.
 
-    An unknown one counts as living until a packet has asked for the service, so its connections stay. A
-    backend by address always does.
+    An unknown one counts as living until a packet has asked for the service, so its connections stay.
     """
     if backend.port is None:
-        return True
+        health = None if backend.check_in(service) is None else health_of_address(lens, backend)
+        return health is None or health.is_alive
     endpoint = lens.endpoint(backend.port)
     is_reached = endpoint is not None and (endpoint.host is None or lens.host(endpoint.host) is not None)
     if not is_reached and not lens.has_to_ask(service, backend):
@@ -208,7 +223,7 @@ def _chosen(
         return
     port, number = numbered
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
-    choose = hashed(service, len(by_slot), basis=0)
+    choose = hashed(service, port, len(by_slot), basis=0)
     new = instructions(apply(choose), goto(Table.SLOT))
     yield flow(Table.BACKEND, NEW_PRIORITY, match(**ip, **NEW, **SERVICE.is_(number)), new)
     for slot, target in enumerate(by_slot):
@@ -217,8 +232,8 @@ def _chosen(
             yield flow(Table.SLOT, 100, of_slot, _translated(target.address, target.port, port.number))
     if None not in by_slot:
         return
-    others = second_choice(service, by_slot)
-    again = instructions(apply(hashed(service, len(others), basis=1)), goto(Table.OTHER_BACKEND))
+    others = second_choice(service, port, by_slot)
+    again = instructions(apply(hashed(service, port, len(others), basis=1)), goto(Table.OTHER_BACKEND))
     yield flow(Table.SLOT, 50, match(**ip, **SERVICE.is_(number)), again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
@@ -244,7 +259,7 @@ def _in_fragments(
         return
 
     def known(numbered: _NumberedPort) -> bytes:
-        choose = hashed(service, len(by_port[numbered]), basis=0)
+        choose = hashed(service, numbered.port, len(by_port[numbered]), basis=0)
         return instructions(apply(SERVICE.set(numbered.number), choose), goto(Table.SLOT))
 
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
@@ -261,15 +276,20 @@ def _in_fragments(
 
 
 def hashed(
-    service: Service, links: int, *, basis: int, of: Literal["source", "connection"] = "connection"
+    service: Service,
+    port: ServicePort,
+    links: int,
+    *,
+    basis: int,
+    of: Literal["source", "connection"] = "connection",
 ) -> bytes:
     """The action that chooses one of so many slots; another `basis` makes another choice."""
-    if service.affinity is Affinity.CLIENT:
+    if service.is_sticky(port):
         of = "source"
     return multipath(links, LINK.field, LINK.offset, LINK.bits, of=of, basis=basis)
 
 
-def second_choice(service: Service, by_slot: list[T | None]) -> list[T]:
+def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:
     """Return the backend of each slot of the second hash. It is for new connections without one by the first.
 
     Without affinity, there are only the slots of backends that take connections. A client with affinity keeps
@@ -277,7 +297,7 @@ def second_choice(service: Service, by_slot: list[T | None]) -> list[T]:
     share those of the others.
     """
     taking = [target for target in by_slot if target is not None]
-    if service.affinity is not Affinity.CLIENT:
+    if not service.is_sticky(port):
         return taking
     turns = cycle(taking)
     return [next(turns) if target is None else target for target in by_slot]

@@ -2,6 +2,7 @@
 
 from plait.apps import (
     App,
+    address_checks,
     assignment,
     balance,
     egress,
@@ -110,6 +111,7 @@ APPS: tuple[App, ...] = (
     App(39, "to host services", "station", host_services.endpoint, is_local=True),
     App(43, "DNS answers", "station", host_services.dns_answers, is_local=True),
     App(65, "answers to checks", "backends of port", host_services.checks),
+    App(165, "checks outside", "backends of port", address_checks.checks),
     App(70, "metadata", "station", load("metadata.flows:endpoint"), is_local=True),
     App(77, "forwarded replies", _FORWARD, load("forward.flows:replies")),
     App(78, "devices", "station", load("devices.flows:endpoint"), is_local=True),

@@ -6,8 +6,8 @@
     from the services            HOST: an alias --> the address --> out to the endpoint
 
 Nothing is remembered: each packet has all that is needed, so restarts lose nothing. The services answer from
-the address that was asked, and check from one that the endpoint knows (model/host_address.py); to no policy
-are they subject.
+the address that was asked, and check from one that the endpoint knows (model/host_address.py); security
+groups judge only the checks of backends by address.
 
 Answers of an endpoint's own DNS server pass the host's resolver, which supplies Plait's names.
 
@@ -22,7 +22,9 @@ directions as usual. An answer that is too large for the resolver's link goes st
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from plait.apps import address_backends
 from plait.apps.resolve import HOST_PRIORITY, answering
+from plait.apps.tracking import filter_of, way_into
 from plait.flows.actions import answer_with, check_mtu, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import (
@@ -38,14 +40,15 @@ from plait.flows.matches import ECHO_REQUESTS, ICMPV4, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
 from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
-from plait.model.entities import OtherNames
+from plait.model.entities import Network, OtherNames
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
-from plait.model.services import Check, Service
+from plait.model.policy import Protocol
+from plait.model.services import Backend, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
 from plait.wire import dns
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, UNREACHABLE, UNREACHABLE_V6
-from plait.wire.openflow.actions import apply, goto, instructions, meter, move, set_field
+from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, move, set_field
 from plait.wire.openflow.oxm import match
 
 _BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
@@ -125,33 +128,74 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Send an endpoint's answers to health checks back to this host, by a meter of its own.
 
     Separate from the endpoint's other flows, which stay as they are when it becomes a backend or is removed.
+    `id` is its port, or addresses of it; each of them yields all its flows, because they share the meter.
     """
-    endpoint = lens.endpoint(id)
-    services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
-    if services is None or endpoint is None or endpoint.ofport is None:
+    endpoints = {lens.endpoint(id)}
+    for backend in (each for each in lens.backends_at(id) if each.port is None):
+        if (service := lens.service(backend.service)) is not None and backend.check_in(service) is not None:
+            endpoints.update(address_backends.holder_of(lens, service, each) for each in backend.ips)
+    for endpoint in sorted(filter(None, endpoints), key=lambda each: each.id):
+        yield from _checks_of(lens, endpoint)
+
+
+def _checks_of(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]:
+    if endpoint.ofport is None or not (behind := list(_checked(lens, endpoint))):
         return
-    behind = [
-        (backend, service, network)
-        for backend in lens.backends_at(id)
-        if (service := lens.service(backend.service)) is not None and service.health is not None
-        if (network := lens.network(endpoint.network)) is not None
-    ]
-    if not behind or not services.ofport:
+    services, network = lens.host_services(), lens.network(endpoint.network)
+    if services is None or not services.ofport or network is None:
         return
-    checks_per_s = sum(1000 / service.health.interval_ms for _, service, _ in behind if service.health)
-    own = packets_per_s(CHECK_METERS[endpoint.ofport], round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
-    yield own
+    yield (own := meter_of_checks(CHECK_METERS[endpoint.ofport], (check for _, _, check in behind)))
+    is_filtered = bool(endpoint.policy) and all(backend.port is None for backend, _, _ in behind)
     for address, alias in aliases(endpoint):
-        way = instructions(meter(own.id), apply(to_services(services, alias)), goto(Table.DELIVER))
         checked = {
-            (checked_from(address, network, lens.subnets(network.id), service), _protocol(service))
-            for backend, service, network in behind
+            (checked_from(address, network, lens.subnets(network.id), service), check.protocol)
+            for backend, service, check in behind
             if address in backend.ips
         }
-        for source, check in sorted(checked):
+        # The tracker has to see both directions, or the rules take the check's later packets for invalid.
+        seen = clone(ct(zone=endpoint.ofport)) if is_filtered else b""
+        way = instructions(meter(own.id), apply(seen, to_services(services, alias)), goto(Table.DELIVER))
+        for source, protocol in sorted(checked):
             answer = {**_sent(endpoint.ofport, address), **prefix_match(source, "dst")}
-            for part in _answers(check, is_v6=":" in address):
+            for part in _answers(protocol, is_v6=":" in address):
                 yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**answer, **part), way)
+            if is_filtered:
+                sent = {
+                    "ip_proto": protocol.number,
+                    f"{protocol}_src": CHECK_PORTS,
+                    **prefix_match(alias, "dst"),
+                }
+                yield flow(Table.HOST, 105, match(**sent), _by_rules(lens, endpoint, address, network))
+
+
+def _checked(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[tuple[Backend, Service, HealthCheck]]:
+    """Yield the backends with a health check that are an endpoint of this host, or one of its addresses."""
+    found = [("", each) for each in lens.backends_at(endpoint.id)]
+    found += ((address, each) for address in endpoint.ips for each in lens.backends_with(address))
+    for address, backend in found:
+        service = lens.service(backend.service)
+        if service is None or (check := backend.check_in(service)) is None:
+            continue
+        if not address or address_backends.holder_of(lens, service, address) == endpoint:
+            yield backend, service, check
+
+
+def _by_rules(lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network) -> bytes:
+    """Return the instructions that send a check through an endpoint's ingress rules, as from no group.
+
+    Anyone may name an address as a backend, so its checks must not reveal what the rules close.
+    """
+    assert endpoint.ofport is not None
+    if (of := filter_of(lens, endpoint)) is None:
+        return b""
+    to_endpoint_rules = way_into(endpoint.ofport, of._replace(domain=0))
+    return apply(to_endpoint(endpoint, endpoint.ofport, address), NETWORK.set(network.vni), to_endpoint_rules)
+
+
+def meter_of_checks(id: int, checks: Iterable[HealthCheck]) -> Meter:
+    """Return a meter with room for the answers to these checks."""
+    checks_per_s = sum(1000 / each.interval_ms for each in checks)
+    return packets_per_s(id, round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
 
 
 def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
@@ -200,13 +244,8 @@ def _names(
             yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**asked, **protocol), way)
 
 
-def _protocol(service: Service) -> Check:
-    """Return the protocol of the answers: TCP, or UDP, whose answer is the refusal of a datagram."""
-    return Check.UDP if service.health is not None and service.health.check is Check.UDP else Check.TCP
-
-
-def _answers(check: Check, *, is_v6: bool) -> Iterable[dict[str, Any]]:
-    if check is not Check.UDP:
+def _answers(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:
+    if protocol is Protocol.TCP:
         return ({"ip_proto": PROTO_TCP, "tcp_dst": CHECK_PORTS},)
     refused = (
         {"ip_proto": PROTO_ICMPV6, "icmpv6_type": UNREACHABLE_V6}

@@ -20,7 +20,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.apps.balance import is_living
+from plait.apps.address_backends import holder_of
+from plait.apps.balance import is_living, unchecked_of
 from plait.apps.ingress import gateways_on
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
@@ -142,14 +143,25 @@ def _published_service(lens: Lens, of: Publication, service: str, name: str) -> 
         came_in = FlushConnections(zone, protocol=protocol, original=asked)
         yield Mapping(f"{name} to service {service}", (came_in,))
     for backend in lens.backends(service):
-        if backend.port is None:
-            at = lens.shared_zone(f"translated/{of.network}")
-        else:
-            at = None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
-        if at is not None:
-            own = (OneWay(src=address) for address in backend.ips)
-            led = (FlushConnections(at, protocol=protocol, original=asked, reply=each) for each in own)
-            yield Mapping(f"{name} to backend {backend.id}", tuple(led))
+        zones = ((_zone_of(lens, of, backend, address), address) for address in backend.ips)
+        led = tuple(
+            FlushConnections(zone, protocol=protocol, original=asked, reply=OneWay(src=address))
+            for zone, address in zones
+            if zone is not None
+        )
+        if led:
+            yield Mapping(f"{name} to backend {backend.id}", led)
+
+
+def _zone_of(lens: Lens, of: Publication, backend: Backend, address: str) -> int | None:
+    """Return the zone in which this host translates a published port to a backend's address."""
+    if backend.port is not None:
+        return None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
+    service = lens.service(backend.service)
+    holder = None if service is None else holder_of(lens, service, address)
+    if holder is None or holder.ofport is None:
+        return lens.shared_zone(f"translated/{of.network}")
+    return nat_zone(holder.ofport)
 
 
 def _exit(lens: Lens, id: str) -> Iterator[Mapping]:
@@ -207,10 +219,12 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
     if service is None:
         return frozenset()
     has_udp = any(port.protocol is Protocol.UDP for port in service.ports)
+    backends = lens.backends(id) if has_udp else ()
+    unchecked = unchecked_of(lens, service, backends)
     return frozenset(
         each
-        for backend in (lens.backends(id) if has_udp else ())
-        if is_living(lens, service, backend) == living
+        for backend in backends
+        if (is_living(lens, service, backend) and backend.key not in unchecked) == living
         for port in backend.served(service)
         if port.protocol is Protocol.UDP
         for each in _to(service, port, backend)

@@ -20,7 +20,8 @@ A service's published port: where packets come in a backend is chosen, as for a 
     ENTER_OTHER_SLOT   in place of one that takes none
     EXIT, EXIT_NEW     what the backend answers --> the same zone, so that it sees the connection live
 
-A backend by address has no host that could send its answers back, so this host translates both ends:
+An address that no endpoint has lacks a host that could send its answers back. So this host translates
+both ends:
 
     ENTER_SLOT         to the backend, in a zone for all of them; from the published address --> LEAVE
     ENTER_BACKEND      its answer, by the SNAT connection --> from the published port --> LEAVE
@@ -220,14 +221,16 @@ class _PublishedService(NamedTuple):
         self, lens: Lens, backend: Backend, target: Target, front: str
     ) -> _Receiver | _AddressReceiver | None:
         """Return the path to a backend from the published address `front`; None while there is none."""
-        if backend.port is None:
-            return self._at_address(lens, target, front)
-        return self.at_endpoint(lens, backend.port, target)
+        inside = self.at_endpoint(lens, backend, target)
+        return inside if inside or backend.port is not None else self._at_address(lens, target, front)
 
-    def at_endpoint(self, lens: Lens, port: str, target: Target) -> _Receiver | None:
-        """Return a backend with a port, if its endpoint is known."""
-        of, endpoint = self.publication, lens.endpoint(port)
-        mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{port}")
+    def at_endpoint(self, lens: Lens, backend: Backend, target: Target) -> _Receiver | None:
+        """Return the path to a backend's endpoint, if that is known."""
+        of, endpoint = (
+            self.publication,
+            address_backends.endpoint_for(lens, self.service, backend, target.address),
+        )
+        mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{backend.key}")
         return (
             None
             if endpoint is None
@@ -274,7 +277,7 @@ def published_service(lens: Lens, id: str) -> Iterator[Flow]:
     for version, address in {version_of(each): each for each in service.ips}.items():
         yield from _at_this_host(lens, published, version)
         for backend, target in published.targets(lens, address):
-            receiver = None if backend.port is None else published.at_endpoint(lens, backend.port, target)
+            receiver = published.at_endpoint(lens, backend, target)
             yield from receiver.from_other_hosts(lens, publication.protocol) if receiver else ()
 
 
@@ -283,7 +286,7 @@ def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Ite
     front = public_address(lens, publication, version)
     zone = lens.shared_zone(f"published/{external.id}")
     backends = lens.backends(service.id)
-    network = _narrowest(lens, backends) or lens.network(service.network)
+    network = _narrowest(lens, service, backends) or lens.network(service.network)
     if front is None or zone is None or network is None:
         return
     of_external = NETWORK.is_(external.vni)
@@ -319,9 +322,13 @@ def _answers_of_addresses(lens: Lens, external: Network, version: int, zone: int
     yield flow(Table.ENTER_BACKEND, 111, match(**marked, **SYN_ACK), apply(back, accepted))
 
 
-def _narrowest(lens: Lens, backends: tuple[Backend, ...]) -> Network | None:
+def _narrowest(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> Network | None:
     """Return the backends' network with the smallest MTU."""
-    networks = [lens.network(id) for id in sorted({each.network for each in backends if each.network})]
+    addresses = (address for each in backends if each.port is None for address in each.ips)
+    ids = {each.network for each in backends} | {
+        address_backends.network_for(lens, service, each) for each in addresses
+    }
+    networks = [lens.network(id) for id in sorted(filter(None, ids))]
     known = [each for each in networks if each is not None]
     return min(known, key=lambda each: (lens.mtu_bytes(each) or 1 << 16, each.vni), default=None)
 
@@ -342,7 +349,7 @@ def _chosen(
     if not by_slot:
         yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
     else:
-        for priority, which, choice in _choices(published.service, len(by_slot), basis=0):
+        for priority, which, choice in _choices(published, len(by_slot), basis=0):
             by_hash = instructions(apply(choice), goto(Table.ENTER_SLOT))
             yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
     ways: dict[Target, bytes | None] = {}
@@ -359,8 +366,8 @@ def _chosen(
                 yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN), way)
     # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
     if by_slot:
-        others = second_choice(published.service, by_slot)
-        for priority, which, choice in _choices(published.service, len(others), basis=1):
+        others = second_choice(published.service, published.port, by_slot)
+        for priority, which, choice in _choices(published, len(others), basis=1):
             again = instructions(apply(choice), goto(Table.ENTER_OTHER_SLOT))
             yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
         for slot, target in enumerate(others):
@@ -368,10 +375,12 @@ def _chosen(
                 yield flow(Table.ENTER_OTHER_SLOT, 100, match(**of_port, **LINK.is_(slot)), way)
 
 
-def _choices(service: Service, links: int, *, basis: int) -> Iterator[tuple[int, dict[str, Value], bytes]]:
+def _choices(
+    of: _PublishedService, links: int, *, basis: int
+) -> Iterator[tuple[int, dict[str, Value], bytes]]:
     """Yield what begins a connection (a priority, keywords of `match`), and the action that chooses its slot.
 
     Fragments are hashed by their sender alone: only the first has ports, and all go to one backend.
     """
-    yield 0, {}, hashed(service, links, basis=basis)
-    yield 10, FRAGMENT, hashed(service, links, basis=basis, of="source")
+    yield 0, {}, hashed(of.service, of.port, links, basis=basis)
+    yield 10, FRAGMENT, hashed(of.service, of.port, links, basis=basis, of="source")

@@ -23,7 +23,7 @@ from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
 from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
-from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, router_to, way
+from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, network_of, router_to, way
 from plait.model.vrfs import home_in_vrf
 
 
@@ -181,6 +181,13 @@ class ConnectionCheck:
             each.router for each in self._topology.interfaces_on(network) if each.version == wanted.version
         }
         return [self._topology.routers[id] for id in sorted(ids & self._topology.routers.keys())]
+
+    def network_towards(self, network: str, target: str) -> str | None:
+        """Return the network with an address's subnet, if packets from `network` get there."""
+        if (routers := self.routers_towards(network, target)) is None:
+            return network
+        router = router_to(target, routers, self.routes)
+        return None if router is None else network_of(target, self.routes(router.id))
 
     def routes(self, router: str) -> tuple[Route, ...]:
         return self._topology.routes(router)

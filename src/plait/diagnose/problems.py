@@ -13,7 +13,7 @@ import msgspec
 from plait.intent.cluster.host_states import HostState
 from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.intent.services.service_state import ServiceState, state_of
+from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -160,24 +160,23 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
     backends: dict[str, list[Backend]] = {}
     for backend in readable(Backend, by_part["backend"]):
         backends.setdefault(backend.service, []).append(backend)
-    failing: dict[str, dict[str, BackendHealth]] = {}
-    for health in (each for each in readable(BackendHealth, by_part["health"]) if not each.is_alive):
-        failing.setdefault(health.service, {})[health.port] = health
+    healths: dict[str, dict[str, BackendHealth]] = {}
+    for health in readable(BackendHealth, by_part["health"]):
+        healths.setdefault(health.service, {})[health.port] = health
+    failing = {each.id for own in healths.values() for each in own.values() if not each.is_alive}
     living = {each.host.name: each.live for each in hosts if each.live is not None and each.alive}
     # Only the ports of dead backends are read: their names and reasons are shown.
     wanted = ports_of_backends(
         each
-        for service, own in backends.items()
+        for own in backends.values()
         for each in own
-        if each.key not in ports.up
-        or ports.hosts[each.key] not in living
-        or each.key in failing.get(service, ())
+        if each.key not in ports.up or ports.hosts[each.key] not in living or each.id in failing
     )
     dead = {port.id: port for port in readable(Port, await read_all(store, set(wanted)))}
     statuses = await read_statuses(store, dead.values())
     unready = {id: not_ready(port, living, statuses.get(id)) for id, port in dead.items()}
     states = [
-        state_of(service, backends.get(service.id, ()), failing.get(service.id, {}), dead, unready)
+        state_of(service, backends.get(service.id, ()), healths.get(service.id, {}), dead, unready, living)
         for service in readable(Service, by_part["info"])
     ]
     problems = [problem for state in states if (problem := _of_service(state))]
@@ -188,16 +187,20 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
 async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Problem]:
     """Return a problem for each of these services that has a backend by address without a route."""
     # They are large, and few calls of `plait status` need them.
+    from plait.diagnose.question import QuestionRecords
     from plait.diagnose.service import ServiceCheck
-    from plait.intent.lookup.reading import ViewReader
     from plait.intent.lookup.uses import uses_of
 
-    reading, problems = ViewReader(store), []
+    records, problems = QuestionRecords(store), []
+    reading = records.reading
     await reading.hosts()
     await reading.around(state.service for state in states)
+    uses = {each.service.id: (await uses_of(store, each.service.id)).publications for each in states}
+    for state in (each for each in states if uses[each.service.id]):
+        await records.addresses_behind(state.service, (each.backend for each in state.backends))
     check = ServiceCheck(reading.stored, {})
     for service, backends in ((each.service, each.backends) for each in states):
-        published = (await uses_of(store, service.id)).publications
+        published = uses[service.id]
         own = (each.backend for each in backends if each.backend.port is None and each.is_chosen)
         if text := next((text for each in own for text in check.unreached(service, each, published)), ""):
             problems.append(
@@ -211,7 +214,12 @@ async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Probl
 def _of_service(state: ServiceState) -> Problem | None:
     service, is_served = state.service, any(state.chosen)
     dead = [each for each in state.backends if not each.is_alive and not each.backend.is_draining]
-    if is_served and not dead:
+    unchecked = [
+        each.name
+        for each in state.chosen
+        if each.backend.port is None and each.checked_by is None and each.backend.checked_port(service)
+    ]
+    if is_served and not dead and not unchecked:
         return None
     project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
     show = f"'plait service show {service.name}{project}'"
@@ -219,6 +227,8 @@ def _of_service(state: ServiceState) -> Problem | None:
         count = f"{len(dead)} of {counted(len(state.backends), 'backend')} dead"
         first = f"{dead[0].name}: {dead[0].reason}"
         text = f"{count if is_served else f'no living backend, {count}'} ({first}): see {show}"
+    elif unchecked:
+        text = f"backend {unchecked[0]} gets connections, although {UNCHECKED}: see {show}"
     elif state.backends:
         text = f"no living backend, all are draining or not ready: see {show}"
     else:

@@ -4,6 +4,7 @@ These are the two ports, the holders of their addresses and of next hops between
 ports, and the routers around them.
 """
 
+from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
 
@@ -17,6 +18,7 @@ from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Entity, Health, LiveHost, Port, Subnet
+from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import PeerStates, RemotePrefix
@@ -134,6 +136,16 @@ class QuestionRecords:
         await self.at(await self.read(Port, ports_of_backends(backends)))
         if any(each.port is None for each in backends):
             await self.reading.around([found])
+            await self.addresses_behind(found, backends)
+
+    async def addresses_behind(self, service: Service, backends: Iterable[Backend]) -> None:
+        """The ports that have the addresses of backends. The routers around the service were read before."""
+        check, places = ConnectionCheck(self.stored, {}), defaultdict(list)
+        for address in {address for each in backends if each.port is None for address in each.ips}:
+            if (network := check.network_towards(service.network, address)) is not None:
+                places[network].append(address)
+        for network, addresses in places.items():
+            await self._holders([network], addresses)
 
     async def outside(self) -> None:
         """The addresses outside that the hosts of the ports have that are asked about, and gateway hosts."""

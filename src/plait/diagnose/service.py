@@ -14,7 +14,7 @@ from plait.diagnose.to_outside import guard, no_way_back
 from plait.intent.errors import counted
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.services.service_state import BackendState, ServiceState, state_of
-from plait.model.entities import Network, Port
+from plait.model.entities import Network, Port, ReachMode
 from plait.model.external import Publication
 from plait.model.host_uplink import addresses_of, is_host_uplink, version_of
 from plait.model.policy import Protocol
@@ -90,12 +90,21 @@ class ServiceCheck:
             if routers is not None and router_to(address, routers, self._check.routes) is None:
                 network = self._stored.name_of("network", service.network)
                 yield f"no router of network {network!r} has a route to {address}: add a route or a gateway"
-            for each, port in product(published, backend.served(service)):
+            for each, port in product(
+                () if self._holder(service, address) else published, backend.served(service)
+            ):
                 external = self._stored.networks.get(each.network)
                 if external is None or (each.protocol, each.target_port) != (port.protocol, port.number):
                     continue
                 if reason := self._unpublished(external, service, address, port.protocol, port.target):
                     yield f"published port {each.number}/{each.protocol} skips {address}, which {reason}"
+
+    def _holder(self, service: Service, address: str) -> Port | None:
+        """Return the running port that published ports reach at a backend's address."""
+        network = self._stored.networks.get(self._check.network_towards(service.network, address) or "")
+        is_known = network is not None and network.reach is ReachMode.ALL
+        ports = self._check.holders([(network.id, address)]) if network is not None and is_known else []
+        return next((each for each in ports if each.id not in self._unready), None)
 
     def _unpublished(
         self, external: Network, service: Service, address: str, protocol: Protocol, port: int
@@ -107,7 +116,7 @@ class ServiceCheck:
             for each in self._check.routers_towards(service.network, address) or ()
             if each.gateway is not None and each.gateway.network == external.id
         ):
-            return f"is not routed to network {external.name!r}: make its port the backend"
+            return f"is not routed to network {external.name!r}, and is no running endpoint's address"
         is_guarded = is_host_uplink(external) and guard(self._stored, address, protocol, port)
         return f"is closed at port {port}/{protocol} by the guards of the host uplink" if is_guarded else ""
 
@@ -115,7 +124,7 @@ class ServiceCheck:
         stored = self._stored
         backends = [each for each in stored.backends if each.service == service.id]
         healths = {each.port: each for each in stored.healths if each.service == service.id}
-        return state_of(service, backends, healths, stored.ports, self._unready)
+        return state_of(service, backends, healths, stored.ports, self._unready, stored.hosts)
 
     def _from(
         self, sender: Port, hop: FirstHop, service: Service, state: BackendState, onward: Attempt
@@ -156,12 +165,13 @@ class ServiceCheck:
     def _arrive(
         self, network: Network, service: Service, state: BackendState, onward: Attempt
     ) -> BackendChoice:
-        if state.port is None:
+        port = state.port or self._holder(service, onward.target)
+        if port is None:
             reason = self._unpublished(network, service, onward.target, onward.protocol, onward.number)
             return BackendChoice(state=state, attempt=None if reason else onward, excluded=reason)
-        arrival = self._check.arrive(state.port, onward)
-        reason = no_way_back(self._stored, network, state.port, onward.target) or arrival.reason
-        reason = reason or self._check.misrouted(state.port, onward, network)
+        arrival = self._check.arrive(port, onward)
+        reason = no_way_back(self._stored, network, port, onward.target) or arrival.reason
+        reason = reason or self._check.misrouted(port, onward, network)
         return BackendChoice(state=state, attempt=onward, arrival=arrival, reason=reason)
 
 

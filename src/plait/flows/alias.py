@@ -31,6 +31,8 @@ FIRST_CHECK_PORT, LAST_CHECK_PORT = 61440, 64999
 """The ports from which the host checks the health of endpoints; Linux warns unless their parity differs."""
 CHECK_PORTS = (0xF000, 0xF000)
 """A match for these ports: value and mask."""
+_SOURCES_V4, _SOURCES_V6 = IPv4Network("240.0.0.0/16"), IPv6Network("fd70:6c61:6974:1::/112")
+"""The sources of health checks to the outside. No machine has these addresses (RFC 1112, 4)."""
 
 
 def alias_v4(ofport: int, index: int) -> IPv4Address:
@@ -41,6 +43,16 @@ def alias_v4(ofport: int, index: int) -> IPv4Address:
 def alias_v6(ofport: int, index: int) -> IPv6Address:
     """The same for IPv6."""
     return ALIASES_V6[_offset(ofport, index)]
+
+
+def outside_alias(version: int) -> str:
+    """Return the alias of every address outside whose health is checked. It has the port number 0."""
+    return str((ALIASES_V6 if version == 6 else ALIASES_V4)[1])
+
+
+def check_source(number: int, version: int) -> str:
+    """Return the address from which the check with a number is sent to `outside_alias`."""
+    return str((_SOURCES_V6 if version == 6 else _SOURCES_V4)[number])
 
 
 def port_of(address: str) -> int | None:

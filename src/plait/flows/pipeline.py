@@ -241,7 +241,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.HOST,
         "from the host's own services (names, HTTP, health checks): to which endpoint?",
         f"in_port arp_op arp_tpa nd_target icmpv6_type tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.ANSWER, Table.DELIVER),
+        (Table.ANSWER, Table.LEAVE, Table.UNTRACKED, Table.INGRESS_RULES, Table.DELIVER),
         "drop: no endpoint of this host has the address",
     ),
     _declare(
@@ -438,7 +438,7 @@ PIPELINE: tuple[Declaration, ...] = (
         f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (
             *(Table.LEAVE, Table.ENTER, Table.LOCAL, Table.ENTER_SLOT, Table.NEIGHBOUR),
-            *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
+            *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT, Table.DELIVER),
         ),
         "drop: the connection belongs to no endpoint",
     ),

@@ -127,6 +127,8 @@ METERS: tuple[Meter, ...] = (
 CHECK_METERS, LOG_METERS = range(0x18000, 0x1C000), range(0x1C000, 0x20000)
 """Ids of meters, behind those of rate limits and of observers: for a port's answers to health checks, by its
 OpenFlow number, and for a project's logged packets, by its number."""
+OUTSIDE_CHECK_METERS = range(0x20000, 0x24000)
+"""For the answers of a backend outside, by the number of its check."""
 
 FIRST_OWN_METER = LOG_METERS.stop
 """Meters of flooding ports come last."""

@@ -129,7 +129,8 @@ class FloatingAddress(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     `port` None: it is not assigned yet. `inside` is the port's address that it is translated to,
     `port_network` that port's network. If its port numbers forward to several endpoints (see `Publication`),
-    the gateway hosts of `router` hold it instead.
+    the gateway hosts of `router` hold it instead. `kept_for`: a text by which its owner names the load
+    balancer that is to publish its ports there.
     """
 
     kind: ClassVar[str] = "floating address"
@@ -146,6 +147,7 @@ class FloatingAddress(ProjectObject, frozen=True, kw_only=True, gc=False):
     inside: str | None = None
     qos: Qos | None = None
     router: str | None = None
+    kept_for: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.id, "floating IP id")

@@ -8,7 +8,7 @@ BackendHealth    the health of a backend, as its host reports it
 Declaration      the service settings in a container's labels
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
 from typing import ClassVar
 
@@ -23,7 +23,9 @@ MAX_WEIGHT = 16
 MAX_SLOTS = 1024
 MIN_INTERVAL_MS = 100
 CHOOSES_BACKENDS = "backend choice"
-"""The ability of an agent to read backends by address, `Backend.ports` and `Service.is_local`."""
+"""The ability of an agent to read backends by address, `Backend.ports`, and services of schema 5."""
+NAMED = "@"
+"""Separates the addresses of a backend from its name."""
 
 
 class Affinity(StrEnum):
@@ -68,6 +70,21 @@ class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
             raise Invalid(f"health check with rise {self.rise} and fall {self.fall}: both are at least 1")
         if not self.path.startswith("/") or not self.path.isascii() or not self.path.isprintable():
             raise Invalid(f"health check path {self.path!r}: begin with '/', use printable ASCII")
+
+    @property
+    def protocol(self) -> Protocol:
+        """The protocol of its packets."""
+        return Protocol.UDP if self.check is Check.UDP else Protocol.TCP
+
+    def port_among(self, ports: Iterable["ServicePort"]) -> int | None:
+        """Return the check's own port, or else the target of the first of these ports of its protocol."""
+        return self.port or next((port.target for port in ports if port.protocol is self.protocol), None)
+
+
+class BackendCheck(HealthCheck, frozen=True, gc=False):
+    """A backend's own health check. `statuses`: the only healthy ones of HTTP, if there are any."""
+
+    statuses: tuple[int, ...] = ()
 
 
 class ServicePort(msgspec.Struct, frozen=True, gc=False):
@@ -137,6 +154,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
     check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
     deleted with its last backend. `is_local`: clients inside get only the backends of their own host.
+    `sticky_ports`: those with client affinity, whatever `affinity` is.
     """
 
     kind: ClassVar[str] = "service"
@@ -154,6 +172,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     declared: Declaration | None = None
     is_auxiliary: bool = False
     is_local: bool = False
+    sticky_ports: tuple[tuple[Protocol, int], ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")
@@ -168,7 +187,11 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     @property
     def needs_schema(self) -> int:
         """An agent that does not know `is_local` would choose the backends of all hosts."""
-        return 5 if self.is_local else 1
+        return 5 if self.is_local or self.sticky_ports else 1
+
+    def is_sticky(self, port: ServicePort) -> bool:
+        """Whether a client of one of its ports keeps its backend."""
+        return self.affinity is Affinity.CLIENT or (port.protocol, port.number) in self.sticky_ports
 
     @property
     def ips(self) -> tuple[str, ...]:
@@ -185,10 +208,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     def checked_among(self, ports: Iterable[ServicePort]) -> int | None:
         """As `checked_port`, for a backend that serves these ports."""
-        if self.health is None or self.health.port is not None:
-            return None if self.health is None else self.health.port
-        wanted = Protocol.UDP if self.health.check is Check.UDP else Protocol.TCP
-        return next((port.target for port in ports if port.protocol is wanted), None)
+        return None if self.health is None else self.health.port_among(ports)
 
 
 class Backend(Entity, frozen=True, kw_only=True, gc=False):
@@ -198,8 +218,9 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
     if a user added it.
 
     Without `port` and `network` it is a backend by address: whatever clients reach at `ips`, at most one of
-    each IP version. No host checks its health. `ports`: it serves only these of the service's ports, at their
-    own targets; None: all, at the service's targets.
+    each IP version. Such backends may share their addresses if each has a `name`, and may have a `health`
+    check in place of the service's. `ports`: it serves only these of the service's ports, at their own
+    targets; None: all, at the service's targets.
     """
 
     kind: ClassVar[str] = "backend"
@@ -212,6 +233,8 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
     is_draining: bool = False
     declared: Declaration | None = None
     ports: tuple[ServicePort, ...] | None = None
+    name: str = ""
+    health: BackendCheck | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.service, "service id")
@@ -221,6 +244,10 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
             self._check_addresses()
         else:
             checks.name(self.port, "port id")
+        if self.name:
+            checks.name(self.name, "backend")
+        if self.port is not None and (self.name or self.health is not None):
+            raise Invalid("a port can't have its own name or health check as a backend: use its address")
         if self.ports:
             _check_unique(self.ports, "a backend")
         if not 1 <= len(self.slots) <= MAX_WEIGHT or not all(0 <= slot < MAX_SLOTS for slot in self.slots):
@@ -244,7 +271,12 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def key(self) -> str:
-        """Unique in its service: the id of its port, or its addresses joined by a comma."""
+        """Unique in its service: `at`, with its name."""
+        return f"{self.at}{NAMED}{self.name}" if self.name else self.at
+
+    @property
+    def at(self) -> str:
+        """The id of its port, or its addresses joined by a comma."""
         return self.port or ",".join(self.ips)
 
     @property
@@ -275,13 +307,52 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
         targets = ((each, self.target(each)) for each in service.ports)
         return tuple(msgspec.structs.replace(each, target=to) for each, to in targets if to is not None)
 
+    def check_in(self, service: Service) -> HealthCheck | None:
+        """Return its health check: its own, or its service's."""
+        return self.health or service.health
+
+    def checked_port(self, service: Service) -> int | None:
+        """As `Service.checked_port`."""
+        check = self.check_in(service)
+        return None if check is None else check.port_among(self.served(service))
+
+    def checked_addresses(self, service: Service) -> list[str]:
+        """Return its address of each IP version that the service has, IPv4 first."""
+        versions = sorted({6 if ":" in each else 4 for each in service.ips} or (4, 6))
+        return [address for version in versions if (address := self.address(version)) is not None]
+
     @property
     def weight(self) -> int:
         return len(self.slots)
 
 
+def passed_over(
+    service: Service, taking: Sequence[Backend], is_checked: Callable[[Backend], bool]
+) -> set[str]:
+    """Return the keys of the backends by address that no host checks, while a checked one can replace them.
+
+    An address may belong to a machine that is stopped, and so has no host. If none is checked, all take
+    connections: adding a health check refuses no client.
+    """
+
+    def work(backend: Backend) -> tuple[object, ...]:
+        ports = ((each.protocol, each.number) for each in backend.served(service))
+        return *ports, *(":" in each for each in backend.checked_addresses(service))
+
+    unchecked = {
+        each.key: work(each)
+        for each in taking
+        if each.port is None and each.checked_port(service) is not None and not is_checked(each)
+    }
+    covered = {work(each) for each in taking if each.key not in unchecked} if unchecked else ()
+    return {key for key, own in unchecked.items() if own in covered}
+
+
 class BackendHealth(Entity, frozen=True, kw_only=True, gc=False):
-    """Result of a backend's health check, from its host. A backend without this record counts as healthy."""
+    """Result of a backend's health check, from the host that checks it. `port` is `Backend.key`.
+
+    A backend without this record counts as healthy, but see `passed_over`.
+    """
 
     kind: ClassVar[str] = "backend health"
 

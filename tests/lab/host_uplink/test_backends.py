@@ -172,6 +172,29 @@ def test_backends_serve_their_own_ports_and_are_checked_there(servers: Servers) 
         assert soon(servers.far, servers.h2.address, 30080) == ("one", FAR[4])
 
 
+@pytest.mark.parametrize("check", ["tcp", "udp"])
+def test_addresses_inside_and_outside_are_checked(servers: Servers, check: str) -> None:
+    shop, one, two = create(servers, "80:7000", "53:7000/udp"), servers.one, servers.two
+    plait(servers.h1, "service", "set", "shop", "--health", check, "--interval", "0.5")
+    declare(servers, BackendSpec(addresses=tuple(FAR.values())), BackendSpec(addresses=two.addresses))
+    publish(servers, 30080, 80)
+
+    def checked() -> dict[str | None, bool]:
+        state = servers.lab.frontend.run(lambda intent: intent.services.state("shop"))
+        return {each.checked_by: each.is_alive for each in state.backends}
+
+    wait_until(lambda: checked() == {"h1": False, "h2": False}, "both checks fail", timeout_s=30)
+    for name, namespace, host in (("far", servers.far, "h1"), ("two", two.namespace, "h2")):
+        with serving(namespace, name, 7000):
+            wanted = {"h1": False, "h2": False, host: True}
+            wait_until(lambda wanted=wanted: checked() == wanted, f"only {name} is alive", timeout_s=30)
+            for client, address, port in (
+                *((one.namespace, each, 80) for each in shop.values()),
+                (servers.far, servers.h1.address, 30080),
+            ):
+                assert {soon(client, address, port).server for _ in range(8)} == {name}
+
+
 def test_a_local_service_keeps_clients_inside_on_their_host(servers: Servers) -> None:
     shop, one, two = create(servers, "80:7000", is_local=True), servers.one, servers.two
     declare(servers, BackendSpec(port=one.name))

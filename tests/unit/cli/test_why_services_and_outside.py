@@ -502,17 +502,25 @@ def test_a_backend_by_address_is_judged_like_a_connection_to_that_address(world)
     ]
 
 
-def test_a_published_port_skips_an_address_inside_and_status_warns(world) -> None:
+def test_a_published_port_skips_an_address_inside_that_no_port_has_and_status_warns(world) -> None:
     inside = port_of(world, "c").ips[0]
-    by_address(world, "192.0.2.7", inside)
+    free = inside.rpartition(".")[0] + ".222"
+    by_address(world, "192.0.2.7", inside, free)
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
     answer, _ = passes(world, "--from-outside", CLIENT, "203.0.113.101:8080")
     chosen = {name: each["chosen"] for name, each in backends(answer["from_outside"]).items()}
-    assert chosen == {"192.0.2.7": True, inside: False}
+    assert chosen == {"192.0.2.7": True, inside: True, free: False}
     assert warnings_of_services(world) == [
-        f"published port 8080/tcp skips {inside}, which is not routed to network 'wan': make its port the "
-        "backend"
+        f"published port 8080/tcp skips {free}, which is not routed to network 'wan', and is no running "
+        "endpoint's address"
     ]
+
+
+def test_status_warns_of_an_address_that_no_host_checks(world) -> None:
+    by_address(world, "192.0.2.7")
+    world.ok("service", "set", "shop", "--health", "tcp")
+    (warning,) = warnings_of_services(world)
+    assert warning.startswith("backend 192.0.2.7 gets connections, although no host checks it")
 
 
 def test_a_backend_is_judged_at_its_own_target_and_only_for_its_own_ports(world) -> None:

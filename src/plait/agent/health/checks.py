@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import structlog
 
-from plait.agent.engine import Engine, ViewCache
+from plait.agent.engine import Engine
 from plait.agent.health.probing import CheckedBackend, HealthProbe, ProbeResult, ask, checked_at, open_sockets
 from plait.agent.part import Part
 from plait.agent.report.own_records import OwnRecords
@@ -29,10 +29,13 @@ from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
+from plait.model.view.indexes import Readers
+from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.protocols.health import Course, Finding
 from plait.store import keys
 from plait.store.api import Delete, Item, Put, Store, Write
+from plait.store.reads import readable
 
 log = structlog.get_logger("plait.health")
 
@@ -60,7 +63,7 @@ class HealthChecks(Part):
         self._engine = engine
         self._place = place
         self._switch = switch
-        self._checked = ViewCache(engine, checked_at)
+        self._readers: Readers[str] = Readers()
         self._watched: dict[str, _WatchedBackend] = {}
         self._queue: list[tuple[float, int, _WatchedBackend]] = []
         self._turns = count()
@@ -77,7 +80,7 @@ class HealthChecks(Part):
     async def run(self) -> None:
         """Run for ever."""
         await self._engine.gate.opened()
-        self._stale.update(port.id for port in self._engine.view.all(Port))
+        self._stale.update(self._engine.view.sets("backends of port"))
         async with asyncio.TaskGroup() as group:
             group.create_task(self._verdicts.run())
             while True:
@@ -89,38 +92,29 @@ class HealthChecks(Part):
     # -- the backends to check
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        """Note the ports whose checks may have changed. `ViewCache` knows whether they have."""
-        view = self._engine.view
-        for kind, id in dirty:
-            match kind:
-                case "station" if view.get(Port, id) is None:
-                    pass
-                case "port" | "station" | "backends of port":
-                    self._stale.add(id)
-                case "service":
-                    backends = view.members("backends", id).values()
-                    self._stale.update(each.key for each in backends if isinstance(each, Backend))
-                case "subnets":
-                    self._stale.update(view.members("ports of network", id))
-                case "host services":
-                    self._stale.update(port.id for port in view.all(Port))
+        """Note the ports and addresses whose checks may have changed."""
+        self._stale |= self._readers.of(dirty)
+        self._stale.update(id for kind, id in dirty if kind == "backends of port")
         if self._stale:
             self._wake.set()
 
     def _catch_up(self) -> None:
         stale, self._stale = self._stale, set()
-        for port in stale:
-            is_ours = self._engine.view.get(Port, port) is not None
-            wanted = {each.id: each for each in self._checked.of(port)} if is_ours else {}
-            for id in self._by_port.get(port, set()) - wanted.keys():
-                del self._watched[id]
+        view = self._engine.view
+        for at in stale:
+            lens, backends = Lens(view), view.members("backends of port", at)
+            wanted = {each.id: each for each in checked_at(lens, at)}
+            self._readers.remember(at, lens.reads if backends else ())
+            # A verdict from before a restart would keep other hosts from checking an address.
+            stored = (health for id in backends if (health := view.get(BackendHealth, id)) is not None)
+            own = {each.id for each in stored if each.host == view.host and view.get(Port, at) is None}
+            for id in (self._by_port.pop(at, set()) | own) - wanted.keys():
+                self._watched.pop(id, None)
                 self._verdicts.remove(id)
             for each in wanted.values():
                 self._watch(each)
             if wanted:
-                self._by_port[port] = set(wanted)
-            else:
-                self._by_port.pop(port, None)
+                self._by_port[at] = set(wanted)
 
     def _watch(self, checked: CheckedBackend) -> None:
         before = self._watched.get(checked.id)
@@ -228,8 +222,10 @@ class HealthChecks(Part):
         """Whether the switch has confirmed all flows to the backend and back."""
         if not checked.probes or self._switch.connection is None:
             return False
-        is_plugged_in = self._engine.view.get(Attachment, checked.port) is not None
-        return is_plugged_in and self._engine.has_flows_of(Key("station", checked.port))
+        view = self._engine.view
+        stations = (each.id for each in checked.owners if each.kind == "station")
+        are_plugged_in = all(view.get(Attachment, id) is not None for id in stations)
+        return are_plugged_in and all(map(self._engine.has_flows_of, checked.owners))
 
 
 def _together(probes: Sequence[HealthProbe], answers: list[ProbeResult]) -> ProbeResult:
@@ -288,7 +284,7 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
     def _due(self, id: str, record: BackendHealth | None, found: Mapping[str, Item]) -> Write | None:
         place = self._depends_on(id)
         stored = _decoded(found.get(place.health))
-        is_ours = place.backend in found and place.bound in found
+        is_ours = place.backend in found and (place.bound in found or _is_address(found[place.backend]))
         if record is not None:
             return Put(place.health, codec.encode(record)) if is_ours and stored != record else None
         is_by_us = stored is not None and stored.host == self._engine.view.host
@@ -312,6 +308,10 @@ class _Keys(NamedTuple):
     def of(cls, id: str, host: str) -> "_Keys":
         service, _, port = id.partition("/")
         return cls(keys.backend_health(service, port), keys.backend(service, port), keys.bound(host, port))
+
+
+def _is_address(item: Item) -> bool:
+    return any(each.port is None for each in readable(Backend, {"": item}))
 
 
 def _decoded(item: Item | None) -> BackendHealth | None:

@@ -11,15 +11,21 @@ import asyncio
 import errno
 import os
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 
+from plait.apps.address_backends import holder_of
+from plait.apps.address_checks import path_to
+from plait.apps.balance import health_of_address
 from plait.apps.host_services import aliases
+from plait.flows.alias import check_source, outside_alias
+from plait.flows.matches import version_of
 from plait.model.host_address import checked_from
-from plait.model.services import Backend, Check, HealthCheck, Service
+from plait.model.services import Backend, BackendCheck, Check, HealthCheck, Service
 from plait.model.view.lens import Lens
-from plait.model.view.records import ResolvedEndpoint
+from plait.model.view.records import Key
 from plait.net.host_services import INNER
 from plait.protocols.health import Finding
 from plait.wire.errors import MalformedMessage
@@ -47,6 +53,7 @@ class HealthProbe(msgspec.Struct, frozen=True):
     port: int
     path: str
     timeout_s: float
+    statuses: tuple[int, ...] = ()
 
     @property
     def at(self) -> str:
@@ -145,22 +152,24 @@ async def _http(probe: HealthProbe, by: socket.socket) -> ProbeResult:
         if not more:
             return Finding.BAD, f"{probe.at} closes the connection without a response"
         received += more
-    if status in _WELL:
+    if status in (probe.statuses or _WELL):
         return Finding.GOOD, ""
     return Finding.BAD, f"{probe.at}{probe.path} answers with status {status}"
 
 
 class CheckedBackend(msgspec.Struct, frozen=True):
-    """A backend of this host that is checked: at one address of each family that its service serves.
+    """A backend that this host checks: at one address of each family that its service serves.
 
     It is healthy only if all these checks pass, because it gets clients of each family. Without `probes` it
-    can't be checked now, because its port is not plugged in.
+    can't be checked now, because its port is not plugged in. `port` is `Backend.key`; `owners` have the flows
+    of its checks.
     """
 
     service: str
     port: str
     check: HealthCheck
     probes: tuple[HealthProbe, ...]
+    owners: tuple[Key, ...] = ()
 
     @property
     def id(self) -> str:
@@ -168,47 +177,76 @@ class CheckedBackend(msgspec.Struct, frozen=True):
         return f"{self.service}/{self.port}"
 
 
-def checked_at(lens: Lens, port: str) -> tuple[CheckedBackend, ...]:
-    """Return the checks of a port of this host, one for each service that it is a backend of; sorted."""
-    if lens.port(port) is None:
-        return ()
-    found = (_checked(lens, backend) for backend in lens.backends_at(port))
+def checked_at(lens: Lens, at: str) -> tuple[CheckedBackend, ...]:
+    """Return this host's checks of a port or of addresses (`Backend.at`), one for each backend; sorted."""
+    found = (_checked(lens, backend) for backend in lens.backends_at(at))
     return tuple(each for each in found if each is not None)
 
 
 def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
+    if backend.port is not None and lens.port(backend.port) is None:
+        return None
     service = lens.service(backend.service)
-    port = None if service is None else service.checked_among(backend.served(service))
-    if service is None or service.health is None or port is None or backend.port is None:
+    check = None if service is None else backend.check_in(service)
+    if service is None or check is None or (port := backend.checked_port(service)) is None:
         return None
     if backend.declared is not None and backend.declared.is_drained:
         # A check that failed during the container's start would count for an interval after it is healthy.
         return None
-    endpoint = lens.endpoint(backend.port)
-    if endpoint is None or endpoint.ofport is None or lens.host_services() is None:
-        return CheckedBackend(service.id, backend.port, service.health, ())
-    probes = _probes(lens, endpoint, backend, service, service.health, port)
-    return CheckedBackend(service.id, backend.port, service.health, tuple(probes))
-
-
-def _probes(
-    lens: Lens, endpoint: ResolvedEndpoint, backend: Backend, service: Service, check: HealthCheck, port: int
-) -> Iterator[HealthProbe]:
-    known = dict(aliases(endpoint))
-    network = lens.network(endpoint.network)
-    if network is None:
-        return
-    families = {":" in address for address in service.ips} or {False, True}
-    for is_v6 in sorted(families):
-        address = next((each for each in backend.ips if (":" in each) == is_v6), None)
-        if address is None or address not in known:
-            continue
-        yield HealthProbe(
-            check=check.check,
-            alias=known[address],
-            source=checked_from(address, network, lens.subnets(network.id), service),
-            address=address,
-            port=port,
-            path=check.path,
-            timeout_s=check.timeout_ms / 1000,
+    addresses = backend.checked_addresses(service) if lens.host_services() is not None else ()
+    paths = [path for each in addresses if (path := _path(lens, service, backend, each)) is not None]
+    if backend.port is None and not (paths and _is_ours(lens, backend, paths, addresses)):
+        return None
+    statuses = check.statuses if isinstance(check, BackendCheck) else ()
+    probes = (
+        HealthProbe(
+            check.check,
+            each.alias,
+            each.source,
+            each.address,
+            port,
+            check.path,
+            check.timeout_ms / 1000,
+            statuses,
         )
+        for each in paths
+    )
+    owners = (
+        Key("backends of port", backend.at),
+        *(Key("station", each.port) for each in paths if each.port),
+    )
+    return CheckedBackend(service.id, backend.key, check, tuple(probes), owners)
+
+
+class _Path(NamedTuple):
+    """The path of checks to an address: at a local `port`, or outside. `is_shared`: see `OutsidePath`."""
+
+    address: str
+    alias: str
+    source: str
+    port: str | None
+    is_shared: bool = False
+
+
+def _path(lens: Lens, service: Service, backend: Backend, address: str) -> _Path | None:
+    endpoint = holder_of(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
+    if endpoint is not None and endpoint.ofport is not None:
+        alias, network = dict(aliases(endpoint)).get(address), lens.network(endpoint.network)
+        if alias is None or network is None:
+            return None
+        source = checked_from(address, network, lens.subnets(network.id), service)
+        return _Path(address, alias, source, endpoint.id)
+    if backend.port is not None or (outside := path_to(lens, service, backend, address)) is None:
+        return None
+    version = version_of(address)
+    return _Path(
+        address, outside_alias(version), check_source(outside.number, version), None, outside.is_shared
+    )
+
+
+def _is_ours(lens: Lens, backend: Backend, paths: Sequence[_Path], addresses: Sequence[str]) -> bool:
+    """Whether this host checks a backend by address: of several that could, the first by name does."""
+    if len(paths) == len(addresses) and not any(each.is_shared for each in paths):
+        return True
+    health = health_of_address(lens, backend)
+    return health is None or health.host >= lens.here_is() or lens.is_unattended(health.host)

@@ -209,7 +209,7 @@ def _backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.
     port = None if key is None else lens.get(Port, key)
     reason = lens.not_ready(port) if port else ""
     health = lens.get(BackendHealth, keys.backend_health(service.id, backend.key))
-    if not reason and service.health and health and not health.is_alive:
+    if not reason and backend.check_in(service) and health and not health.is_alive:
         reason = health.reason or "its health check fails"
     return summaries.BackendSummary(
         id=backend.id,

@@ -230,10 +230,10 @@ def _service(lens: Lens, id: str) -> NamedService | None:
 
 def _is_living(lens: Lens, backend: Backend) -> bool:
     """Whether it gets new connections: what its host says of it, and whether there still is such a host."""
+    health = lens.backend_health(backend.service, backend.key)
     if backend.port is None:
-        return not backend.is_draining
+        return not backend.is_draining and (health is None or health.is_alive)
     endpoint = lens.endpoint(backend.port)
-    health = lens.backend_health(backend.service, backend.port)
     if backend.is_draining or endpoint is None or (health is not None and not health.is_alive):
         return False
     return endpoint.host is None or lens.host(endpoint.host) is not None

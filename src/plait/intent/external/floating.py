@@ -129,6 +129,15 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
 
         return await carry_out(self.store, make, f"floating IP {ref!r}")
 
+    async def keep_for(self, ref: str, owner: str) -> FloatingAddress:
+        """Set `FloatingAddress.kept_for`. Raises NotFound."""
+
+        async def make(failed: Failed) -> Plan[FloatingAddress]:
+            before, revision = await self.find(ref)
+            return plan_change(before, msgspec.structs.replace(before, kept_for=owner), revision)
+
+        return await carry_out(self.store, make, f"floating IP {ref!r}")
+
     async def list(self) -> list[FloatingAddress]:
         """Return all of the project, by address."""
         found = await read_below(self.store, FloatingAddress, keys.FLOATING)

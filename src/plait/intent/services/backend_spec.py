@@ -6,12 +6,12 @@ from typing import Self
 
 import msgspec
 
-from plait.intent.errors import Full, IntentError
+from plait.intent.errors import Full
 from plait.intent.services.service_spec import MAX_PORTS
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, Service, ServicePort
+from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, BackendCheck, Service, ServicePort
 
 MAX_USES = 32
 """Services and addresses that may use one port: a change of its addresses updates them in one commit."""
@@ -21,7 +21,7 @@ class BackendSpec(msgspec.Struct, frozen=True, kw_only=True):
     """A requested backend: a `port` by name or id, or else `addresses`, at most one of each IP version.
 
     `ports` None: it serves the service's ports at their targets. Otherwise it serves only these, matched by
-    protocol and number, at their own targets.
+    protocol and number, at their own targets. `name` and `health`: see `Backend`.
     """
 
     port: str | None = None
@@ -29,6 +29,8 @@ class BackendSpec(msgspec.Struct, frozen=True, kw_only=True):
     weight: int = 1
     is_draining: bool = False
     ports: tuple[ServicePort, ...] | None = None
+    name: str = ""
+    health: BackendCheck | None = None
 
     @classmethod
     def of(cls, backend: Backend) -> Self:
@@ -39,6 +41,8 @@ class BackendSpec(msgspec.Struct, frozen=True, kw_only=True):
             weight=backend.weight,
             is_draining=backend.is_draining,
             ports=backend.ports,
+            name=backend.name,
+            health=backend.health,
         )
 
 
@@ -117,7 +121,7 @@ def at_port(of: Service, at: Port, uses: int) -> Backend:
 
 
 def at_addresses(of: Service, ips: tuple[str, ...]) -> Backend:
-    """Return canonical addresses as a backend in the first slot. Raises IntentError, Invalid."""
+    """Return canonical addresses as a backend in the first slot. Raises Invalid."""
     backend = Backend(service=of.id, ips=ips, slots=(0,))
     if not _share_family(ips, of.ips):
         raise Invalid(
@@ -126,11 +130,6 @@ def at_addresses(of: Service, ips: tuple[str, ...]) -> Backend:
         )
     if not set(ips).isdisjoint(of.ips):
         raise Invalid(f"backend {backend.key} is service {of.name!r} itself: choose a machine's address")
-    if of.health is not None:
-        raise IntentError(
-            f"service {of.name!r} has a health check, which no host can run for the address {backend.key}",
-            f"add a port instead, or run 'plait service set {of.name} --health none' first",
-        )
     return backend
 
 

@@ -25,7 +25,7 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
-from plait.model.services import Backend, Declaration, Service, ServicePort
+from plait.model.services import NAMED, Backend, Declaration, Service, ServicePort
 from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put
@@ -48,6 +48,7 @@ class _Found(NamedTuple):
     items: Mapping[str, Item]
     unchanged: tuple[KeyAt, ...]
     same_backends: PrefixUnchanged
+    suffix: str = ""
 
     @property
     def backends(self) -> list[Backend]:
@@ -55,7 +56,7 @@ class _Found(NamedTuple):
 
     @property
     def name(self) -> str:
-        return self.at.name if isinstance(self.at, Port) else ",".join(self.at)
+        return self.at.name if isinstance(self.at, Port) else ",".join(self.at) + self.suffix
 
     @property
     def called(self) -> str:
@@ -81,8 +82,9 @@ class _Found(NamedTuple):
 class Backends(InProject):
     """The backends of the services of one project. Services and ports are named, or given by their ids.
 
-    In place of a port stands an address, or one of each IP version joined by a comma. A port that is named
-    like an address comes first, unless the service has that address as a backend.
+    In place of a port stands an address, or one of each IP version joined by a comma, with `@NAME` if the
+    backend has a name. A port that is named like an address comes first, unless the service has that address
+    as a backend.
     """
 
     _places: dict[tuple[str, str], tuple[str, str]] = field(default_factory=dict, repr=False, compare=False)
@@ -124,6 +126,7 @@ class Backends(InProject):
                 is_draining=declared is not None,
                 declared=None if declared is None else _newest(declared, backends),
                 ports=ports,
+                name=found.suffix.removeprefix(NAMED),
             )
             if backend.needs_schema > 1:
                 await refuse_unreadable(self.store)
@@ -204,11 +207,12 @@ class Backends(InProject):
 
     async def _read(self, service: str, port: str) -> _Found:
         """Raises NotFound, Invalid, Stale."""
-        if ips := backend_spec.addresses_in(port):
+        at, named, name = port.partition(NAMED)
+        if ips := backend_spec.addresses_in(at):
             of, revision = await self._resolve(Service, service)
             own = await self.store.snapshot(keys.backend.prefix(of.id))
             same = PrefixUnchanged(keys.backend.prefix(of.id), own.revision)
-            found = _Found(of, ips, 0, own.items, (KeyAt(keys.service(of.id), revision),), same)
+            found = _Found(of, ips, 0, own.items, (KeyAt(keys.service(of.id), revision),), same, named + name)
             is_address = found.key in found.items or not checks.is_name(port)
             if is_address or not await names.find_all(self.store, Port, self.project, [port]):
                 return found

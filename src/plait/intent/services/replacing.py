@@ -34,8 +34,7 @@ _AT_ONCE = MAX_COMMIT_OPS // 2
 
 def removal(backend: Backend) -> list[Write]:
     """Return the writes that remove a backend, with its health."""
-    health = [] if backend.port is None else [keys.backend_health(backend.service, backend.port)]
-    return gone([*records_of(backend), *health])
+    return gone([*records_of(backend), keys.backend_health(backend.service, backend.key)])
 
 
 async def refuse_unreadable(store: Store) -> None:
@@ -109,7 +108,10 @@ class Replacing:
             raise Invalid("a backend is either a port or addresses: name one of them")
         if spec.port is None:
             return Backend(
-                service=self._service.id, ips=backend_spec.canonical(spec.addresses), slots=(0,)
+                service=self._service.id,
+                ips=backend_spec.canonical(spec.addresses),
+                slots=(0,),
+                name=spec.name,
             ).key
         if spec.port in ids:
             return ids[spec.port]
@@ -149,7 +151,13 @@ class Replacing:
                         self._unmet.append((spec, slots.full()))
                         continue
                     new, compares = await self._new(spec, ports.get(key))
-                    new = replace(new, is_draining=spec.is_draining, ports=spec.ports)
+                    new = replace(
+                        new,
+                        is_draining=spec.is_draining,
+                        ports=spec.ports,
+                        name=spec.name,
+                        health=spec.health,
+                    )
                     await self._check_agents(new)
                 except (IntentError, Invalid) as error:
                     self._refusals.append((self._wanted.pop(key), error))
@@ -194,8 +202,8 @@ class Replacing:
         after = replace(before, is_draining=spec.is_draining)
         try:
             backend_spec.check(spec)
-            if spec.ports != before.ports:
-                await self._check_agents(changed := replace(after, ports=spec.ports))
+            if (spec.ports, spec.health) != (before.ports, before.health):
+                await self._check_agents(changed := replace(after, ports=spec.ports, health=spec.health))
                 after = changed
             return replace(after, slots=slots.for_weight(spec.weight, before.slots))
         except (IntentError, Invalid) as error:

@@ -37,6 +37,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     is_declared: bool = False
     is_auxiliary: bool = False
     is_local: bool = False
+    sticky_ports: tuple[tuple[Protocol, int], ...] = ()
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,8 +127,7 @@ def check(service: Service) -> None:
         if len(several) > 1:
             raise Invalid(f"{label} would have {', '.join(several)}: one address of IPv{version} is the most")
     if service.health is not None and service.checked_port is None:
-        protocol = Protocol.UDP if service.health.check is Check.UDP else Protocol.TCP
         raise Invalid(
-            f"{label} has no {protocol} port that health check {service.health.check} could probe: "
-            "name one with --health-port"
+            f"{label} has no {service.health.protocol} port that health check {service.health.check} "
+            "could probe: name one with --health-port"
         )

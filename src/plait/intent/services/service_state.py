@@ -1,17 +1,20 @@
 """A service and the state of its backends: their health checks, and whether packets reach them."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
 from plait.model.reachability import not_lost
-from plait.model.services import Backend, BackendHealth, Service
+from plait.model.services import Backend, BackendHealth, Service, passed_over
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import below, read_all, readable
 from plait.store.relations import ports_of_backends
+
+UNCHECKED = "no host checks it: no running endpoint has its address, and no router leads out to it"
 
 
 class BackendState(msgspec.Struct, frozen=True):
@@ -57,13 +60,12 @@ async def read_state(store: Store, service: Service) -> ServiceState:
     found = (await store.snapshot(keys.service.folder(service.id))).items
     backends = list(readable(Backend, below(found, keys.backend.prefix(service.id))))
     healths = readable(BackendHealth, below(found, keys.backend_health.prefix(service.id)))
-    health_by_port = {each.port: each for each in healths}
     records = await read_all(store, ports_of_backends(backends))
     ports = {port.id: port for port in readable(Port, records)}
     hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
-    return state_of(service, backends, health_by_port, ports, unready)
+    return state_of(service, backends, {each.port: each for each in healths}, ports, unready, hosts)
 
 
 def state_of(
@@ -72,14 +74,24 @@ def state_of(
     healths: Mapping[str, BackendHealth],
     ports: Mapping[str, Port],
     unready: Mapping[str, str],
+    hosts: Container[str],
 ) -> ServiceState:
-    """Combine the records: by port id `healths`, `ports`, and `unready`, why some can't be reached."""
+    """Combine the records: by port id `healths`, `ports`, and `unready`, why some can't be reached.
+
+    `hosts` are those that live.
+    """
     states = []
     for backend in backends:
         port = ports.get(backend.key)
-        health = None if service.health is None else healths.get(backend.key)
+        health = None if backend.check_in(service) is None else healths.get(backend.key)
+        if backend.port is None and health is not None and health.host not in hosts:
+            health = None
         reason = unready.get(backend.key, "")
         if not reason and health is not None and not health.is_alive:
             reason = health.reason or "its health check fails"
         states.append(BackendState(backend, port, reason, None if health is None else health.host))
+    checked = {each.backend.key for each in states if each.checked_by is not None}
+    taking = [each.backend for each in states if each.is_chosen]
+    unchecked = passed_over(service, taking, lambda each: each.key in checked)
+    states = [replace(each, reason=UNCHECKED) if each.backend.key in unchecked else each for each in states]
     return ServiceState(service, tuple(sorted(states, key=lambda each: each.name)))

@@ -37,11 +37,11 @@ from plait.model.codec import decode
 from plait.model.dns_names import names_of_service
 from plait.model.entities import ProjectObject
 from plait.model.external import Publication
+from plait.model.policy import Protocol
 from plait.model.services import CHOOSES_BACKENDS, Affinity, Backend, Declaration, Service, ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 from plait.store.kinds import records_of
-from plait.store.reads import decode_all
 
 
 class Services(NamedObjects[Service]):
@@ -54,7 +54,7 @@ class Services(NamedObjects[Service]):
 
         Raises NotFound (network, subnet), Taken (name, alias, address), Full, Invalid.
         """
-        if spec.is_local:
+        if spec.is_local or spec.sticky_ports:
             await _refuse_older_agents(self.store)
         making = _Making(self.store, self.project, spec)
         return await carry_out(self.store, making.plan, f"service {spec.name!r}")
@@ -77,15 +77,16 @@ class Services(NamedObjects[Service]):
         health: HealthCheckChange | UnsetType | None = UNSET,
         aliases: tuple[str, ...] | UnsetType = UNSET,
         is_local: bool | UnsetType = UNSET,
+        sticky_ports: tuple[tuple[Protocol, int], ...] | UnsetType = UNSET,
     ) -> Service:
         """Change the given fields; `health` None: backends are not checked any more.
 
-        Raises NotFound, Taken (name, alias), InUse (a port that is published goes, or a health check
-        meets a backend by address), Invalid.
+        Raises NotFound, Taken (name, alias), InUse (a port that is published goes), Invalid.
         """
         aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
         changes = given(
             {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases, "is_local": is_local}
+            | {"sticky_ports": sticky_ports}
         )
 
         async def make(failed: Failed) -> Plan[Service]:
@@ -95,15 +96,13 @@ class Services(NamedObjects[Service]):
                 wanted = None if health is None else health.of(before.health)
                 after = msgspec.structs.replace(after, health=wanted)
             service_spec.check(after)
-            if after.is_local and not before.is_local:
+            if after.needs_schema > before.needs_schema:
                 await _refuse_older_agents(self.store)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
             compares, writes = updated(before, after, revision)
             if after.ports != before.ports:
                 compares.append(await self._refuse_published(before, after))
-            if after.health is not None and before.health is None:
-                compares.append(await self._refuse_addresses(before))
             if names_of_service(after) != names_of_service(before):
                 view = await load(self.store, self.project, before.network)
                 compares.append(view.unchanged)
@@ -118,19 +117,6 @@ class Services(NamedObjects[Service]):
         service = await self.get(ref)
         await delete_service(self.store, self.project, service.id, cascade=cascade)
         return service
-
-    async def _refuse_addresses(self, service: Service) -> Compare:
-        """Return a compare that holds while the service has no backend by address. Raises InUse."""
-        prefix = keys.backend.prefix(service.id)
-        found = await self.store.snapshot(prefix)
-        for each in decode_all(Backend, found.items):
-            if each.port is None:
-                raise InUse(
-                    f"no host can run a health check for backend {each.key} of service {service.name!r}, "
-                    "because that is an address",
-                    f"run 'plait backend remove {service.name} {each.key}' first",
-                )
-        return PrefixUnchanged(prefix, found.revision)
 
     async def _refuse_published(self, before: Service, after: Service) -> Compare:
         """Return compares that hold while no removed port is published. Raises InUse."""
@@ -194,6 +180,7 @@ class _Making:
             declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
             is_auxiliary=spec.is_auxiliary,
             is_local=spec.is_local,
+            sticky_ports=spec.sticky_ports,
         )
         service_spec.check(service)
         if not fixed:

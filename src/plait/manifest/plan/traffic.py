@@ -132,7 +132,10 @@ class Traffic:
         if fixed.subnet not in self._subnets:
             self._subnets[fixed.subnet] = self._ways(port.network, fixed.subnet)
         reaches, ways_in, ways_out = self._subnets[fixed.subnet]
-        external_paths = self.external_paths.get((port.id, fixed.address))
+        # A backend by address names no port.
+        external_paths = [
+            each for id in (port.id, None) for each in self.external_paths.get((id, fixed.address), ())
+        ]
         return TrafficEnd(
             self.labels(version, address).union(port.groups),
             port.network,

@@ -195,7 +195,8 @@ def _of_service(service: Service) -> Iterator[Key]:
 
 def _of_backend(backend: Backend) -> Iterator[Key]:
     yield Key("backends", backend.service)
-    yield Key("backends of port", backend.key)
+    yield Key("backends of port", backend.at)
+    yield from (Key("backends at address", each) for each in backend.ips if backend.port is None)
 
 
 def _of_group(group: Group) -> Iterator[Key]:

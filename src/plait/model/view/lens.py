@@ -132,6 +132,14 @@ class Lens:
         self.reads.add(holders(network, address))
         return self._view.holder(network, address)
 
+    def endpoint_at(self, network: str, address: str) -> ResolvedEndpoint | None:
+        """As `holder`, or else the endpoint of another host."""
+        if (own := self.holder(network, address)) is not None or self.network(network) is None:
+            return own
+        self.reads.add(Key("endpoints at", f"{network}/{address}"))
+        id = self._view.endpoint_at(network, address)
+        return None if id is None else self.endpoint(id)
+
     def port(self, id: str) -> Port | None:
         """A port that is bound to this host, plugged in or not."""
         self.reads.add(Key("port", id))
@@ -378,8 +386,12 @@ class Lens:
         return self._sorted(Backend, Key("backends", service))
 
     def backends_at(self, key: str) -> tuple[Backend, ...]:
-        """The backends of all services that are this port, or these addresses (`Backend.key`); sorted."""
+        """The backends of all services that are this port, or these addresses (`Backend.at`); sorted."""
         return self._sorted(Backend, Key("backends of port", key))
+
+    def backends_with(self, address: str) -> tuple[Backend, ...]:
+        """The backends by address of all services that have this address, sorted."""
+        return self._sorted(Backend, Key("backends at address", address))
 
     def backend_health(self, service: str, port: str) -> BackendHealth | None:
         """The health of a backend, if its host has reported it."""

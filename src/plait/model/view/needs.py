@@ -5,8 +5,9 @@
                               near routers --gateways--> external networks
     topology --> joined networks --> services
     uplinks --> external networks --published ports--> their target networks and services
-    published services with backends by address --> the routers on their networks
-    own routers (this is their gateway host) --> the routers behind them, and the networks that they serve
+    published services with backends by address --> the routers on their networks, and what these join
+    own routers (this is their gateway host) --> the routers behind them, the networks that they serve, and
+                                                 the services there, whose backends outside it checks
     features --> the networks that they send packets to
 
 A newly read object may make others necessary: read what is needed, and repeat until nothing changes.
@@ -70,10 +71,10 @@ def needs(
     outside = frozenset(external) | _gateways(view, routers)
     published, targets = _published(view, outside)
     routing = _routing_of(view, places, _with_addresses(view, published))
-    wanted = published.union(*(services(network) for network in routed.joined))
+    wanted = published.union(*(services(network) for network in routed.joined | behind.joined))
     backends = _backends(view, published)
     joined = routed.joined.union(
-        targets, backends, behind.joined, *(each.networks(view) for each in features.VIEW)
+        targets, backends, routing.joined, behind.joined, *(each.networks(view) for each in features.VIEW)
     )
     networks = joined | routed.networks | routing.networks | behind.networks | outside
     return Needs(routers | routing.routers, joined, networks, wanted)

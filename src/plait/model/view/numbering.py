@@ -12,12 +12,13 @@ from plait.model.external import HostSnatAddresses
 from plait.model.numbers import Space, assign
 from plait.model.policy import Group
 from plait.model.routers import Router
-from plait.model.services import Service
+from plait.model.services import Backend, Service
 from plait.model.view.direct import numbers_of
 from plait.model.view.kinds import Numbering
 from plait.model.view.metering import LIMITED, may_differ, meters_wanted
 from plait.model.view.records import Change, DirectHere, Key, KeyKind, Number, Uplinks
 from plait.model.view.view import (
+    CHECK,
     CONJUNCTION,
     DIRECT,
     LOG,
@@ -34,7 +35,7 @@ MULTICAST_GROUPS = Space(1, 0x7FFFFFFE)
 POLICIES = Space(1, 0xFFFF)
 CONJUNCTIONS = Space(1, 0xFFFFFFFE)
 SERVICES = Space(1, 0xFFFFFF)
-LOGS = Space(1, 0x3FFF)
+LOGS = CHECKS = Space(1, 0x3FFF)
 SHARED_ZONES = Space(0x8000, 0xFFFF)
 """See `flows/zones.py`."""
 METERS = Space(1000, 0xFFFF)
@@ -110,6 +111,15 @@ def _services_wanted(view: View) -> Iterator[str]:
             yield f"{service.id}/{port.protocol}/{port.number}"
 
 
+def _checks_wanted(view: View) -> Iterator[str]:
+    """Yield the backends by address that have a health check."""
+    for address in view.sets("backends at address"):
+        for id, backend in view.members("backends at address", address).items():
+            service = view.get(Service, backend.service) if isinstance(backend, Backend) else None
+            if isinstance(backend, Backend) and service is not None and backend.check_in(service):
+                yield id
+
+
 def _logs_wanted(view: View) -> Iterator[str]:
     """Return the projects with security groups or rules that log."""
     return (group.project for id in view.sets("logging") if (group := view.get(Group, id)) is not None)
@@ -130,6 +140,7 @@ _SPACES = (
     Numbering({"policy"}, POLICY, POLICIES, _policies_wanted),
     Numbering({"ranks"}, CONJUNCTION, CONJUNCTIONS, _conjunctions_wanted),
     Numbering({"service"}, SERVICE, SERVICES, _services_wanted),
+    Numbering({"service", "backends at address"}, CHECK, CHECKS, _checks_wanted),
     Numbering({"logging", "group"}, LOG, LOGS, _logs_wanted),
     Numbering({"exit", "router"}, SHARED_ZONE, SHARED_ZONES, _shared_zones_wanted),
 )

@@ -191,6 +191,14 @@ def longest_route(routes: Iterable[Route], target: str) -> Route | None:
     return max(covering, key=lambda each: each.bits, default=None)
 
 
+def network_of(target: str, routes: Iterable[Route]) -> str | None:
+    """Return the network of an address's subnet; None if `routes` lead to a next hop, or nowhere."""
+    route = longest_route(routes, target)
+    if route is None or len(route.hops) != 1 or route.hops[0].address is not None:
+        return None
+    return route.hops[0].interface.network
+
+
 def inward_routes(
     router: Router, routes: Iterable[Route], served: Collection[RouterInterface]
 ) -> list[Route]:

@@ -58,7 +58,7 @@ _RECENT_ENDPOINTS = 1000
 
 MULTICAST, POLICY, CONJUNCTION, ZONE = "multicast", "policy", "conjunction", "zone"
 SHARED_ZONE, SERVICE, METER, MAPPING = "shared zone", "service", "meter", "mapping"
-LOG, DIRECT = "log", "direct"
+LOG, DIRECT, CHECK = "log", "direct", "check"
 """The spaces of numbers; see `Number`."""
 
 
@@ -88,6 +88,8 @@ class View:
         self._next_hops: dict[str, set[str]] = {}
         self._shared_targets: dict[str, set[str]] = {}
         """The endpoints that have each shared address that a published port forwards to."""
+        self._by_address: dict[str, dict[str, tuple[str, ...]]] = {}
+        """The endpoints of each address, in the few networks that `endpoint_at` was asked about."""
         self._policies_with: dict[str, set[str]] = {}
         self._ranks: dict[str, set[int]] = {}
         self._recent_endpoints: dict[str, ResolvedEndpoint] = {}
@@ -115,6 +117,8 @@ class View:
                 rejoined.update(joined_by(before), joined_by(change.value))
                 if change.type is Network:
                     renamed.add(network_key(change.id))
+                    if change.value is None:
+                        self._by_address.pop(change.id, None)
                 if change.type is Router and is_switched:
                     dirty.update(self._places_of(change.id))
             for id, endpoint in endpoints.items():
@@ -217,6 +221,12 @@ class View:
                 if (holders := watched.get(address)) is not None:
                     holders ^= {id}
                     dirty.add(Key("next hop", address))
+        for place in _addresses(before) ^ _addresses(after) if self._by_address else ():
+            network, _, address = place.partition("/")
+            if (index := self._by_address.get(network)) is not None:
+                if ids := {id}.symmetric_difference(index.pop(address, ())):
+                    index[address] = tuple(sorted(ids))
+                dirty.add(Key("endpoints at", place))
 
     def _measure_room(self, dirty: set[Key]) -> None:
         """Compute the largest packet that all live hosts' underlays carry."""
@@ -418,6 +428,18 @@ class View:
         found = self._indexes.members(*holders(network, address))
         endpoint = found[min(found)] if found else None
         return endpoint if isinstance(endpoint, ResolvedEndpoint) else None
+
+    def endpoint_at(self, network: str, address: str) -> str | None:
+        """Return the id of the endpoint, here or elsewhere, that has an address; of several the first."""
+        if (index := self._by_address.get(network)) is None:
+            index = self._by_address[network] = {}
+            for id in sorted(
+                {*self.members("ports of network", network), *self.members("endpoints", network)}
+            ):
+                endpoint = self.endpoint(id)
+                for each in set(endpoint.ips) if endpoint is not None and endpoint.network == network else ():
+                    index[each] = (*index.get(each, ()), id)
+        return next(iter(index.get(address, ())), None)
 
     def owners(self) -> Iterator[Key]:
         """Yield everything that owns flows, in a stable order."""

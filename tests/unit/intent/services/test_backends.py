@@ -4,13 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from plait.intent import Intent, PortSpec, audit
-from plait.intent.errors import Full, IntentError, InUse, NotFound, Taken
+from plait.intent.errors import Full, IntentError, NotFound, Taken
 from plait.intent.services.backend_spec import MAX_USES, BackendSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_health, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.services import MAX_SLOTS, Backend
+from plait.model.services import MAX_SLOTS, Backend, BackendCheck, Check
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -121,14 +121,19 @@ async def test_an_address_that_no_machine_can_have_is_refused(world, address, te
         await world.backends.add("web", address)
 
 
-async def test_a_health_check_and_an_address_exclude_each_other(world) -> None:
-    await world.backends.add("web", "192.0.2.7")
-    with pytest.raises(InUse, match=r"plait backend remove web 192\.0\.2\.7"):
-        await world.services.set("web", health=parse_health("tcp"))
-    await world.backends.remove("web", "192.0.2.7")
-    await world.services.set("web", health=parse_health("tcp"))
-    with pytest.raises(IntentError, match="--health none"):
-        await world.backends.add("web", "192.0.2.7")
+async def test_named_backends_share_an_address_and_have_their_own_checks(world) -> None:
+    check = BackendCheck(Check.HTTP, port=9000, statuses=(200,))
+    one, other = (BackendSpec(addresses=("192.0.2.7",), name=each) for each in ("one", "other"))
+    assert await world.backends.replace("web", [one, other]) == []
+    assert await world.backends.replace("web", [replace(one, health=check), other]) == []
+    state = await world.services.state("web")
+    assert {each.name: each.backend.checked_port(state.service) for each in state.backends} == {
+        "192.0.2.7@one": 9000,
+        "192.0.2.7@other": None,
+    }
+    assert (await world.backends.remove("web", "192.0.2.7@one")).health == check
+    ((_, error),) = await world.backends.replace("web", [BackendSpec(port="a", health=check)])
+    assert "use its address" in str(error)
 
 
 async def test_a_backend_has_its_own_ports_and_is_checked_at_its_own_target(world) -> None:
