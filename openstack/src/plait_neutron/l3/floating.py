@@ -19,6 +19,7 @@ from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.kinds.limits import LimitedKind, set_limits
+from plait_neutron.l3 import load_balancers
 from plait_neutron.l3.leading_in import LeadsIn
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
@@ -33,6 +34,7 @@ class FloatingSpec(NamedTuple):
     port: str | None = None
     inside: str | None = None
     limits: Qos | None = None
+    kept_for: str = ""
 
 
 class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
@@ -77,6 +79,8 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             limits=row.get("limits"),
         )
         port = self.holder(row)
+        if port is None and row["port_id"] is not None:
+            return reserved._replace(kept_for=f"{row['port_id']}/{row[self.at]}")
         return reserved if port is None else reserved._replace(port=port, inside=row[self.at])
 
     def needs(self, row: Row) -> Iterable[Ref]:
@@ -97,6 +101,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
                 ports.get(each.port),
                 each.inside,
                 each.qos,
+                each.kept_for,
             )
             for each in floating
         }
@@ -110,6 +115,10 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         if (before.address, before.mac) != (after.address, after.mac):
             await self.remove(plait, id)  # `settle` creates it again.
             return
+        if before.kept_for != after.kept_for:
+            await plait.floating.keep_for(id, after.kept_for)
+        if before.kept_for != after.kept_for or after.port is not None:
+            await load_balancers.close(plait, id)
         if (before.port, before.inside) != (after.port, after.inside):
             if before.port is not None:
                 await plait.floating.release(id)
@@ -119,12 +128,18 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             await set_limits(plait, QosTarget.FLOATING, id, after.limits)
 
     async def remove(self, plait: Intent, id: str) -> None:
+        await load_balancers.close(plait, id)
         await plait.floating.delete(id)
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
-        """Write the status to Neutron: ACTIVE while the floating IP has a port or a port forwarding."""
+        """Write the status to Neutron: ACTIVE while the floating IP has a port, or forwards some ports."""
+        balanced = await load_balancers.balanced(
+            plait, [id for id, row in rows.items() if self.wanted(row).kept_for]
+        )
         for id, row in rows.items():
-            is_active = self.wanted(row).port is not None or bool(row.get("port_forwardings"))
+            is_active = (
+                self.wanted(row).port is not None or bool(row.get("port_forwardings")) or id in balanced
+            )
             status = constants.FLOATINGIP_STATUS_ACTIVE if is_active else constants.FLOATINGIP_STATUS_DOWN
             if row["status"] != status:
                 await neutron.call(_update_status, id, status)

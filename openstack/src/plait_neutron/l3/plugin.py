@@ -47,6 +47,7 @@ from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
 from plait_neutron.l3.floating import FloatingKind
 from plait_neutron.l3.gateway_hosts import follow_uplinks
+from plait_neutron.l3.load_balancers import follow_load_balancers
 from plait_neutron.l3.router import RouterKind, router_hops, routes
 from plait_neutron.ml2.zones import refuse_unknown
 from plait_neutron.sync.kind import Row
@@ -91,6 +92,7 @@ class PlaitRouterPlugin(
         sync.register(RouterKind())
         sync.register(FloatingKind())
         sync.register_duty(follow_uplinks)
+        sync.register_duty(follow_load_balancers)
 
     @property
     def supported_extension_aliases(self) -> Sequence[str]:
