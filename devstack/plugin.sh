@@ -1,0 +1,71 @@
+#!/usr/bin/env bash
+# Runs devstack's Neutron, and its Octavia if that is enabled, on Plait: see docs/how-to/deploy-openstack.md.
+
+function install_plait {
+    install_package iproute2 ethtool nftables openvswitch-switch
+    pip_install "$PLAIT_DIR"
+    if is_service_enabled q-svc neutron-api; then
+        pip_install "$PLAIT_DIR/openstack"
+    fi
+    if is_service_enabled o-api; then
+        pip_install "$PLAIT_DIR/openstack/plait-octavia"
+    fi
+}
+
+function configure_plait {
+    if is_service_enabled q-svc neutron-api; then
+        iniset "$NEUTRON_CONF" DEFAULT dhcp_agent_notification false
+        iniset "/$Q_PLUGIN_CONF_FILE" plait store "$PLAIT_STORE_URL"
+    fi
+    if is_service_enabled n-api-meta; then
+        iniset "$NOVA_CONF" neutron service_metadata_proxy true
+        iniset "$NOVA_CONF" neutron metadata_proxy_shared_secret "$PLAIT_METADATA_SECRET"
+    fi
+    if is_service_enabled o-api; then
+        iniset "$OCTAVIA_CONF" api_settings enabled_provider_drivers plait:Plait
+        iniset "$OCTAVIA_CONF" api_settings default_provider_driver plait
+        iniset "$OCTAVIA_CONF" driver_agent enabled_provider_agents plait
+        iniset "$OCTAVIA_CONF" plait store "$PLAIT_STORE_URL"
+    fi
+    sudo install -D -m 600 /dev/stdin /etc/plait/plait.toml <<END
+host = "$(hostname)"
+store = "$PLAIT_STORE_URL"
+state_dir = "$DATA_DIR/plait"
+underlay_address = "$HOST_IP"
+bridge_mappings = ["$PUBLIC_PHYSICAL_NETWORK:$PUBLIC_BRIDGE"]
+metadata_proxy = "http://$SERVICE_HOST:${METADATA_SERVICE_PORT:-8775}"
+metadata_proxy_secret = "$PLAIT_METADATA_SECRET"
+END
+}
+
+function start_plait {
+    sudo ovs-vsctl --may-exist add-br "$PUBLIC_BRIDGE"
+    sudo ip link set "$PUBLIC_BRIDGE" up
+    run_process plait-agent "$(get_python_exec_prefix)/plait agent" root root
+}
+
+# The controller is the gateway of devstack's public network.
+function route_public_network {
+    local gateway
+    gateway=$(openstack --os-cloud devstack-admin subnet show "$PUBLIC_SUBNET_NAME" -f value -c gateway_ip)
+    sudo ip address replace "$gateway/${FLOATING_RANGE#*/}" dev "$PUBLIC_BRIDGE"
+}
+
+case "$1 ${2-}" in
+"stack install") install_plait ;;
+"stack post-config")
+    configure_plait
+    start_plait
+    ;;
+"stack extra")
+    if is_service_enabled q-svc neutron-api && [[ $NEUTRON_CREATE_INITIAL_NETWORKS == True ]]; then
+        route_public_network
+    fi
+    ;;
+unstack*)
+    stop_process plait-agent
+    # The next run has an empty store, which an agent with this state would refuse.
+    sudo rm -rf "${DATA_DIR:?}/plait"
+    ;;
+clean*) sudo rm -f /etc/plait/plait.toml ;;
+esac
