@@ -99,6 +99,9 @@ mirror create tap --port a --direction egress --to bare
 mirror create far --network web --collector erspan://[2001:db8::9]/7 --disabled
 """
 
+OF_OCTAVIA = {"backend": {"name", "health"}, "service": {"sticky_ports"}, "floating address": {"kept_for"}}
+"""The fields that only Octavia's driver sets."""
+
 
 def write(path: Path, text: str, encoding: str = "utf-8") -> str:
     path.write_text(text, encoding)
@@ -143,6 +146,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
         for kind, things in records(plait).items()
         for field in kind.__struct_fields__
         if kind.kind != "host" and not any(field in each for each in things)
+        if field not in OF_OCTAVIA.get(kind.kind, ())
     }
     of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
     of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
