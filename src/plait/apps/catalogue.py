@@ -92,6 +92,7 @@ APPS: tuple[App, ...] = (
     App(30, "floating", "floating", floating_ips.floating),
     App(73, "next hops outside", "router", egress.next_hops),
     App(72, "shared floating", "floating", floating_ips.shared_floating),
+    App(118, "floating from inside", "floating", floating_ips.from_inside),
     App(31, "published", "publication", published.publication),
     App(26, "uplink", "neighbour", physical.neighbour),
     App(60, "answers from outside", "network", physical.announcements),

@@ -3,7 +3,7 @@
     ROUTE     a gateway --> the external network's prefixes, 0.0.0.0/0 and ::/0 --> EXIT
               a static route with a next hop there --> the same; OUTSIDE: to that next hop
               a route that ends at another router's gateway --> the same, as that router
-              a ping of this host's own address there --> LOCAL
+              a ping of this host's or the router's address there --> LOCAL
     EXIT_NEW  a new connection that was not translated --> its sender gets an error: no route
 
 Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
@@ -104,14 +104,10 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
             asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
             yield flow(Table.ROUTE, route_priority(span(prefix).bits), asked, out)
     yield from _untranslatable(router)
-    if (exit := lens.exit(external.id)) is not None:
-        for each in exit.addresses:
-            ping = {
-                **of_router,
-                **prefix_match(each.address, "dst"),
-                **ECHO_REQUESTS[version_of(each.address)],
-            }
-            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**ping), goto(Table.LOCAL))
+    for owner in (lens.exit(external.id), router.gateway):
+        for each in () if owner is None else owner.addresses:
+            ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[version_of(each.address)]
+            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**of_router, **ping), goto(Table.LOCAL))
 
 
 def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:

@@ -15,7 +15,7 @@ UPLINK     everything else --> the host's end of the link, whose MAC is fixed
 from collections.abc import Iterator
 
 from plait.apps.egress import GATEWAY_PRIORITY, outside_priority
-from plait.apps.router_rules import QUOTED_BYTES
+from plait.apps.router_rules import CAME_BACK_IN, QUOTED_BYTES
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, set_next_hop, to_agent
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -39,8 +39,6 @@ CAME_BY_TUNNEL = 1
 """ct_mark of a connection in a port's zone: it came in by the host whose underlay address is the label."""
 ANSWERED_MAC = 0x02_50_4C_00_00_01
 """Between hosts: the destination MAC of answers from a published port, which distinguishes them."""
-CAME_BACK_IN = 0
-"""The port of packets to an address of this host from this host."""
 _KNOWN = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
 _HERE_PRIORITY = 200
 """In OUTSIDE: addresses of this host, above every prefix."""

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from plait.apps import nat_exceptions
 from plait.apps.egress import outside
 from plait.apps.external import from_beside, here_too
-from plait.apps.gateway_hosts import answers
+from plait.apps.gateway_hosts import answers, hairpin
 from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
 from plait.apps.qos import through
 from plait.apps.snat import answered, leaving, shared
@@ -115,6 +115,17 @@ def shared_floating(lens: Lens, id: str) -> Iterator[Flow]:
         yield from answered(external.vni, floating.address, mac)
     zone = lens.shared_zone(f"router/{floating.router}")
     yield from shared(lens, external, floating.address, mac, zone)
+
+
+def from_inside(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield a gateway host's flows to a floating IP, for senders behind a router without SNAT."""
+    floating = lens.floating(id)
+    external = None if floating is None else lens.network(floating.network)
+    if floating is None or external is None or lens.uplink(external) is None:
+        return
+    behind = () if floating.router is None else lens.served_by(floating.router)
+    networks = {each.network for each in behind} | {floating.port_network or ""}
+    yield from hairpin(lens, external, floating.address, networks)
 
 
 def has_it(lens: Lens, floating: FloatingAddress) -> bool:

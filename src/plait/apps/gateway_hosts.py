@@ -19,11 +19,12 @@ translate them to the same port. Addresses inside one router are unique: one pas
 come back knows nothing of what began meanwhile, and is where the outside sends it: the other one knows.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from plait.apps import gateway_routes, nat_exceptions
-from plait.apps.external import CAME_BACK_IN, from_beside, here_too
+from plait.apps.external import from_beside, here_too
+from plait.apps.router_rules import CAME_BACK_IN
 from plait.apps.snat import answered, leaving
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
@@ -85,6 +86,24 @@ def router(lens: Lens, id: str) -> Iterator[Flow | Group]:
             yield from _here(lens, router, gateway, external, version)
 
 
+def hairpin(lens: Lens, external: Network, address: str, networks: Container[str]) -> Iterator[Flow]:
+    """Translate the routed IPv4 senders that connect to a floating IP which leads into their own `networks`.
+
+    Its endpoint would answer their own addresses directly, and nothing would translate these answers.
+    """
+    for each in () if ":" in address else lens.gateways_to(external.id):
+        gateway = each.gateway
+        if gateway is None or not gateway.routes_v4 or lens.here_is() not in gateway.hosts:
+            continue
+        is_inside = any(interface.network in networks for interface in lens.answers_for(each.id))
+        translated = _as_router(lens, each, gateway, 4, then=Table.OUTSIDE)
+        if is_inside and translated is not None and gateway.mac is not None:
+            sent = match(**NETWORK.is_(external.vni), **ROUTER.is_(each.vni), **prefix_match(address, "dst"))
+            yield flow(
+                Table.LEAVE, 95, sent, apply(set_field("eth_src", mac_number(gateway.mac)), translated)
+            )
+
+
 def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
     """Whether this host is the first that lives, and so has the router's addresses outside."""
     states, here = lens.peer_states(), lens.here_is()
@@ -143,7 +162,9 @@ def _there(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
     return bucket(set_field("tun_id", vni) + tunnel_to(living.vtep) + output(tunnel), watch_port=watched)
 
 
-def _as_router(lens: Lens, router: Router, gateway: RouterGateway, version: int) -> bytes | None:
+def _as_router(
+    lens: Lens, router: Router, gateway: RouterGateway, version: int, *, then: Table = Table.LEAVE
+) -> bytes | None:
     address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     if address is None or zone is None:
         return None
@@ -151,7 +172,7 @@ def _as_router(lens: Lens, router: Router, gateway: RouterGateway, version: int)
     # goes on there. Nothing is published at these addresses.
     as_address = nat("src", first=packed(address))
     # Where no port is free the packet comes there untranslated, and is dropped.
-    return ct(as_address, commit=True, zone=zone, table=Table.LEAVE)
+    return ct(as_address, commit=True, zone=zone, table=then)
 
 
 def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:

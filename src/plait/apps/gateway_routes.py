@@ -3,6 +3,7 @@
 On a gateway host, whether it is the first or not
     ENTER           to the router's MAC and to an untranslated prefix --> ENTER_FIT --> ENTER_BACKEND
                     the same from a prefix inside --> drop (RFC 3704)
+                    a ping of a router's address there --> LOCAL
     ENTER_BACKEND   by the longest prefix --> NEIGHBOUR, and on as any packet; several next hops: ENTER_SLOT
     LEAVE           from an untranslated prefix --> out, with the router's MAC
     UPLINK          another router's next hop is this router --> ENTER
@@ -14,6 +15,7 @@ marks them between hosts, because an external sender is a member of no security 
 """
 
 from collections.abc import Iterator
+from functools import partial
 
 from plait.apps.external import back_in, from_beside
 from plait.apps.ingress import delivered, gateways_on, going_into, inside
@@ -21,10 +23,12 @@ from plait.apps.route import by_links, links_of
 from plait.flows.actions import LARGEST_MTU_BYTES
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, next_hop_is
+from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, next_hop_is
 from plait.flows.pipeline import SPOOFED_PRIORITY, Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.model.addresses import mac_of
 from plait.model.entities import Network
+from plait.model.external import RouterGateway
 from plait.model.routers import Router
 from plait.model.topology import Route, span
 from plait.model.view.lens import Lens
@@ -51,6 +55,7 @@ def routes(lens: Lens, router: Router, external: Network, mac: int, version: int
         if is_routed:
             yield from _untranslated(lens, router, external, route, mac)
     if any(gateway.is_routed(each.prefix) for each in own):
+        yield from _pings(lens, router, gateway, external, mac, version)
         yield from from_beside(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
         # A switch gets no answer to its own ARP request.
         yield flow(
@@ -58,11 +63,30 @@ def routes(lens: Lens, router: Router, external: Network, mac: int, version: int
         )
 
 
+def routed_in_mac(host: str, network: Network) -> int:
+    """Return the source MAC of packets that a host routes in. Physical switches must see it at one host."""
+    return (
+        FROM_OUTSIDE_MAC if network.physical is None else mac_number(mac_of(f"{host}/{network.id}/outside"))
+    )
+
+
+def _pings(
+    lens: Lens, router: Router, gateway: RouterGateway, external: Network, mac: int, version: int
+) -> Iterator[Flow]:
+    """Answer pings of the routers' addresses on untranslated subnets."""
+    served = (each for each in lens.served_by(router.id) if each.version == version)
+    for network, subnet in {(each.network, each.subnet) for each in served if gateway.is_routed(each.prefix)}:
+        for each in (each for each in lens.interfaces_on(network) if each.subnet == subnet):
+            ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[each.version]
+            asked = match(**NETWORK.is_(external.vni), eth_dst=mac, **ping)
+            yield flow(Table.ENTER, SPOOFED_PRIORITY - 1, asked, goto(Table.LOCAL))
+
+
 def _into(
     lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
 ) -> Iterator[Flow]:
     asked = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
-    mark = FROM_OUTSIDE_MAC if is_routed else None
+    mark = partial(routed_in_mac, lens.here_is()) if is_routed else None
     links = [FROM_TUNNEL.set(0) + each for each in links_of(lens, route, mark=mark)]
     tables = Table.ENTER_BACKEND, Table.ENTER_SLOT
     priority = _LOWEST_PRIORITY + route.bits
@@ -104,8 +128,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             continue
         for address in (each for each in endpoint.ips if span(interface.prefix).covers(span(each))):
             if (to := inside(lens, endpoint, address, external)) is not None:
-                macs = {"eth_src": FROM_OUTSIDE_MAC, "eth_dst": mac_number(to.mac)}
-                came = match(**NETWORK.is_(to.network.vni), **macs, eth_type=ETH_TYPES[interface.version])
-                # Track the connection, or a floating IP would translate its answers as a new one.
-                ways.setdefault(came, delivered(to, b"", dec=False))
+                receiver = {"eth_dst": mac_number(to.mac), "eth_type": ETH_TYPES[interface.version]}
+                for mark in {routed_in_mac(host, to.network) for host in gateway.hosts}:
+                    came = match(**NETWORK.is_(to.network.vni), **receiver, eth_src=mark)
+                    # Track the connection, or a floating IP would translate its answers as a new one.
+                    ways.setdefault(came, delivered(to, b"", dec=False))
     yield from (flow(Table.L2, 120, came, way) for came, way in ways.items())

@@ -30,6 +30,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address
 
 from plait.apps.external import here_too
+from plait.apps.gateway_routes import routed_in_mac
 from plait.apps.resolve import watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import to_agent
@@ -113,6 +114,8 @@ def interface(lens: Lens, id: str) -> Iterator[Flow]:
     routed = match(**of_network, eth_src=mac_number(interface.mac))
     own = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
     yield flow(Table.L2, 60, routed, apply(set_field("eth_src", own), output(uplink)))
+    routed_in = match(**of_network, eth_src=routed_in_mac(lens.here_is(), network))
+    yield flow(Table.L2, 60, routed_in, apply(output(uplink)))
     yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **request_for(interface.address)), b"")
 
 

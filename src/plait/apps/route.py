@@ -35,7 +35,7 @@ reach endpoints only, not external networks.
 Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (without an interface between).
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
 
 from plait.apps import egress
@@ -58,6 +58,8 @@ from plait.wire.internet import PROTO_FRAGMENT
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move, multipath, set_field
 from plait.wire.openflow.oxm import Value, match
 
+Mark = Callable[[Network], int]
+"""Returns a source MAC for a network."""
 LINKS_PER_HOP = 4
 """So that several next hops share what one that is gone had; the others keep what they have."""
 
@@ -107,11 +109,10 @@ def _route(
         yield flow(Table.ROUTE, priority, asked, b"")
 
 
-def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: int | None = None) -> list[bytes]:
+def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | None = None) -> list[bytes]:
     """Return the actions of each of a route's links; none while it has no usable next hop.
 
-    `largest_bytes`: the largest packet that may come. `mark` replaces the interface's MAC as the source, but
-    not on a physical network, whose switches would see it at many hosts.
+    `largest_bytes`: the largest packet that may come. `mark` replaces the interface's MAC as the source.
     """
     ways = [
         _way(lens, hop, network, largest_bytes, mark) if _exists(lens, hop) else None
@@ -153,10 +154,10 @@ def _dealt(ways: list[bytes | None], usable: list[bytes]) -> list[bytes]:
     return [way or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for way in ways]
 
 
-def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: int | None) -> bytes:
+def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: Mark | None) -> bytes:
     """The actions that take a packet into the hop's network."""
     next_hop = TO_DESTINATION[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
-    source = mac_number(hop.interface.mac) if mark is None or network.physical is not None else mark
+    source = mac_number(hop.interface.mac) if mark is None else mark(network)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", source)
     mtu_bytes = lens.mtu_bytes(network)
     # Looking at the size costs the switch a second pass through the tables: only where it can matter.

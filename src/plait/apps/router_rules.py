@@ -32,9 +32,11 @@ from plait.wire.internet import (
     PROTO_FRAGMENT,
 )
 from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES
-from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, set_field
+from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, resubmit, set_field
 from plait.wire.openflow.oxm import match
 
+CAME_BACK_IN = 0
+"""The port of packets to an external address of this host from this host."""
 OWN_ADDRESS_PRIORITY = 1000
 """In ROUTE: a packet that has arrived needs no TTL any more, and may come from a link-local address."""
 _NOT_ROUTED_PRIORITY = 900
@@ -126,3 +128,8 @@ def _echo(version: int) -> Iterator[Flow]:
     later = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
     yield flow(Table.LOCAL, 110, match(**later), apply(*turn_around, output(IN_PORT)))
     yield flow(Table.LOCAL, 50, match(**icmp), b"")
+    # A request that came back in has no port to return by: its reply takes the way of any packet out.
+    out = resubmit(Table.OUTSIDE)
+    as_reply = apply(*turn_around, set_field(f"icmpv{version}_type", reply), out)
+    yield flow(Table.LOCAL, 115, match(**request, in_port=CAME_BACK_IN), as_reply)
+    yield flow(Table.LOCAL, 120, match(**later, in_port=CAME_BACK_IN), apply(*turn_around, out))

@@ -61,8 +61,8 @@ In networks with the transport `direct`, DIRECT_SENDER and DIRECT come before TR
 DIRECT_JOINED come between CLASSIFY and L2 (`features/direct/flows.py`).
 A packet goes down only, so no loop is possible. Fragments alone come back, once each: to the table where
 they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Packets between a
-published port and a backend by address go from a tracker back to LEAVE, with a lower TTL. Gaps between the
-numbers are reserved for future tables.
+published port and a backend by address go from a tracker back to LEAVE, with a lower TTL. The reply to a
+ping that came back in goes from LOCAL to OUTSIDE. Gaps between the numbers are reserved for future tables.
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
@@ -469,8 +469,8 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.LOCAL,
         "for the router itself: it answers pings, and has nothing else to offer",
-        f"ct_state reg2 ip_frag icmpv4_type icmpv6_type {_IP_FIELDS}",
-        (Table.LOCAL, Table.LARGE_ECHO),
+        f"ct_state reg2 in_port ip_frag icmpv4_type icmpv6_type {_IP_FIELDS}",
+        (Table.LOCAL, Table.LARGE_ECHO, Table.OUTSIDE),
         "the sender gets an ICMP error: the port is closed",
     ),
     _declare(

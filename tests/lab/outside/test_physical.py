@@ -310,3 +310,32 @@ def test_a_gateway_there_answers_for_itself_and_leads_on(lab: Lab, office: Netwo
                 assert answers(end.namespace, address)
     finally:
         end.delete()
+
+
+@pytest.mark.slow
+def test_a_host_without_an_endpoint_in_a_vlan_routes_into_it(lab: Lab) -> None:
+    async def make(intent: Intent) -> None:
+        await intent.networks.create("lone", physical=PHYSICAL, vlan=VLAN + 7, subnets=("10.107.0.0/24",))
+        await intent.networks.create("apart", subnets=("10.108.0.0/24",))
+
+    async def join(intent: Intent) -> None:
+        await intent.routers.create("lone")
+        for subnet in (*await intent.subnets.list("lone"), *await intent.subnets.list("apart")):
+            await intent.interfaces.add("lone", subnet.id)
+
+    async def remove(intent: Intent) -> None:
+        await intent.routers.delete("lone", cascade=True)
+        for network in ("lone", "apart"):
+            await intent.networks.delete(network, cascade=True)
+
+    lab.frontend.run(make)
+    there, here = (lab.endpoint(on, network=on, host=at) for on, at in (("lone", "h1"), ("apart", "h2")))
+    lab.frontend.run(join)
+    try:
+        for end in (there, here):
+            lead_out(end)
+        wait_until(partial(answers, here.namespace, there.v4), "h2 routes into the VLAN")
+    finally:
+        for end in (there, here):
+            end.delete()
+        lab.frontend.run(remove)

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.balance import OF_ITS_FIRST_PORT
-from plait.apps.external import CAME_BACK_IN, smallest_mtu_bytes
+from plait.apps.external import smallest_mtu_bytes
+from plait.apps.router_rules import CAME_BACK_IN
 from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER

@@ -1,6 +1,6 @@
 """The VLANs of physical networks that this host needs. Each gets its own uplink.
 
-    networks with a VLAN, ports, gateways, published ports --> needed here --ovsdb--> uplinks --> Uplinks
+    networks with a VLAN, ports, routers, published ports --> needed here --ovsdb--> uplinks --> Uplinks
 
 Rule 1: until the view is complete no uplink is removed: a network that is not known yet may need it.
 """
@@ -24,7 +24,7 @@ class Vlans(Part):
     def __init__(self, engine: Engine, bridges: Mapping[str, str]) -> None:
         self._engine = engine
         self._bridges = bridges
-        self._wake = engine.wakes_on(*(("network", *_USES) if bridges else ()))
+        self._wake = engine.wakes_on(*(("network", "interfaces of network", *_USES) if bridges else ()))
 
     async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed uplinks, as long as the database is connected."""
@@ -38,7 +38,9 @@ class Vlans(Part):
         view = self._engine.view
         for network in view.all(Network):
             segment = network.segment_at(self._bridges)
-            if segment is not None and any(view.members(kind, network.id) for kind in _USES):
+            is_used = any(view.members(kind, network.id) for kind in _USES)
+            # A router sends into the VLAN from the host of each sender.
+            if segment is not None and (is_used or view.topology.interfaces_on(network.id)):
                 physical, vlan = place_of(segment)
                 if vlan is not None and physical in self._bridges:
                     yield UplinkPort(physical, self._bridges[physical], vlan)
