@@ -63,8 +63,7 @@ class Followed(WithPlait, ml2.Ml2PluginV2TestCase):
         self._runner = self.enterContext(asyncio.Runner())
         self.store = MemoryStore()
         self.problems = Problems(self.store, "openstack")
-        self.settler = self.told.settler(self.store, Neutron(Inline()), self.problems)
-        self.plait, self.audit = self.settler.plait, Audit(self.settler)
+        self.follow_registered_kinds()
         for host in self.hosts:
             self.do(self.plait.hosts.create(host))
         self.cloud, self.l3 = Cloud(self), directory.get_plugin(plugins.L3)
@@ -75,6 +74,10 @@ class Followed(WithPlait, ml2.Ml2PluginV2TestCase):
         self.inside = self.cloud.create("network", name="inside")["id"]
         self.external = self.add_subnet(self.outside, "203.0.113")
         self.subnet_id = self.add_subnet(self.inside, "10.0.0")
+
+    def follow_registered_kinds(self) -> None:
+        self.settler = self.told.settler(self.store, Neutron(Inline()), self.problems)
+        self.plait, self.audit = self.settler.plait, Audit(self.settler)
 
     def do(self, work: Coroutine[None, None, T]) -> T:
         return self._runner.run(work)

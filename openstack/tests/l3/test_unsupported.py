@@ -51,11 +51,11 @@ class TestUnsupported(Followed):
             session.add(ExtraDhcpOpt(port_id=booting, opt_name="odd", opt_value="1", ip_version=4))
             session.add(RouterPort(router_id=router, port_id=balancer, port_type="network:router_gateway"))
             session.add(QosMinimumBandwidthRule(qos_policy_id=policy, min_kbps=1000, direction="egress"))
-            session.execute(sqlalchemy.text("CREATE TABLE tap_mirrors AS SELECT 1 AS id"))
+            session.execute(sqlalchemy.text("CREATE TABLE bgpvpns AS SELECT 1 AS id"))
         named = [line.partition(":")[0] for line in unsupported(admin)]
         with db_api.CONTEXT_WRITER.using(admin):
-            admin.session.execute(sqlalchemy.text("DROP TABLE tap_mirrors"))
+            admin.session.execute(sqlalchemy.text("DROP TABLE bgpvpns"))
         assert named == [
             *(f"network {self.inside}", f"port {fast}", f"port {balancer}", f"trunk {trunk}"),
-            *(f"port {booting}", f"router {router}", f"QoS policy {policy}", "tap mirrors"),
+            *(f"port {booting}", f"router {router}", f"QoS policy {policy}", "BGP VPNs"),
         ]

@@ -1,6 +1,7 @@
 """OpenStack's own tests of the network API, against a cloud with users: `python -m tests.tempest [REGEX]`.
 
-Tests in `excluded.txt` are left out, each for the reason beside it.
+Tests in `excluded.txt` are left out, each for the reason beside it. Afterwards Plait must have what
+Neutron has.
 """
 
 import os
@@ -13,15 +14,18 @@ from tests.cloud import cloud as clouds
 from tests.cloud.api_server import BIN, Options
 from tests.cloud.cloud import Cloud
 from tests.cloud.keystone import PASSWORD, Keystone
+from tests.cloud.services import load_services
 
 EXCLUDED = Path(__file__).with_name("excluded.txt")
-ALL = r"^(tempest\.api\.network|neutron_tempest_plugin\.api)\."
+_SERVICES = r"tap_as_a_service"
+ALL = rf"^(tempest\.api\.network|neutron_tempest_plugin\.(({_SERVICES})\.)?api)\."
 
 
 def main() -> int:
     """Run the tests, and return tempest's status."""
     wanted = sys.argv[1] if len(sys.argv) > 1 else ALL
     with clouds.running_with_users(f"tempest{os.getpid()}") as (cloud, keystone):
+        load_services(cloud.neutron)
         workspace = cloud.lab.directory / "tempest"
         tempest = str(BIN / "tempest")
         # Without the option it would add the workspace to a list in the home directory.
@@ -29,9 +33,9 @@ def main() -> int:
         subprocess.run([tempest, "init", known, workspace], check=True, stdout=subprocess.DEVNULL)
         keystone.configure("../tempest/etc/tempest.conf", _configuration(cloud, keystone))
         command = [tempest, "run", "--regex", wanted, f"--exclude-list={EXCLUDED}"]
-        return subprocess.run(
-            [*command, f"--concurrency={os.cpu_count()}"], cwd=workspace, check=False
-        ).returncode
+        ended = subprocess.run([*command, f"--concurrency={os.cpu_count()}"], cwd=workspace, check=False)
+        cloud.neutron.check()
+        return ended.returncode
 
 
 def _configuration(cloud: Cloud, keystone: Keystone) -> Options:

@@ -10,9 +10,11 @@ from plait_neutron.sync.vnis import left_by
 @pytest.mark.parametrize(
     ("ranges", "first", "last"),
     [
-        ([], 1, MAX_VNI),
+        ([], 4096, MAX_VNI),
         ([(1, 65535)], 65536, MAX_VNI),
-        ([(10_000_000, MAX_VNI)], 1, 9_999_999),
+        ([(10_000_000, MAX_VNI)], 4096, 9_999_999),
+        ([(1001, MAX_VNI)], 1, 1000),
+        ([(4100, MAX_VNI)], 1, 4099),
         ([(5000, 6000), (1, 100), (50, 200), (15_000_000, MAX_VNI)], 6001, 14_999_999),
         ([(1, 4_000_000_000)], None, None),
     ],

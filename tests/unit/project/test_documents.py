@@ -17,7 +17,7 @@ from plait.flows.pipeline import Table
 ROOT = Path(__file__).parents[3]
 INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/**/*.md"))
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), *PAGES])
+DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), ROOT / "openstack/README.md", *PAGES])
 HAND_WRITTEN = [document for document in DOCUMENTS if document.name not in ("cli.md", "configuration.md")]
 WORD_BUDGET = 36_000
 """Hand-written words of the manual, commands included. Generated pages come on top."""

@@ -4,6 +4,7 @@ kind.py      a kind of object that both have: subclass it to add one
 settler.py   reconciles some objects
 audit.py     finds all that differ
 parts.py     a change in several writes
+plain.py     kinds without revision numbers
 problems.py  disagreements, for `plait status`
 queue.py     objects to settle, and when to try again
 worker.py    the thread that does all this in each process

@@ -21,6 +21,7 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 
 from plait.model.checks import Invalid
+from plait_neutron import sync
 from plait_neutron.kinds import claims
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.port import DRIVER
@@ -36,10 +37,13 @@ _SERVICES = {
     "meteringlabels": "metering labels",
     "ndp_proxies": "NDP proxies",
     "sfc_port_chains": "port chains",
-    "tap_flows": "tap flows",
-    "tap_mirrors": "tap mirrors",
 }
 """By table, because their plugins are not loaded."""
+_OPTIONAL = {
+    "tap_flows": ("tap flows", "tap_service", "taas"),
+    "tap_mirrors": ("tap mirrors", "tap_mirror", "tapmirror"),
+}
+"""By table: the objects that Plait carries out while their kind is registered, and the plugin for that."""
 _RULES = {
     qos.QosMinimumBandwidthRule: "minimum bandwidth",
     qos.QosMinimumPacketRateRule: "minimum packet rate",
@@ -119,7 +123,13 @@ def _policies(session: Any) -> Iterator[str]:
 
 
 def _services(session: Any) -> Iterator[str]:
-    for table in sorted(_SERVICES.keys() & sqlalchemy.inspect(session.connection()).get_table_names()):
+    missing = {table: (what, "") for table, what in _SERVICES.items()} | {
+        table: (what, f": load the service plugin {plugin} as plait-neutron's README shows")
+        for table, (what, kind, plugin) in _OPTIONAL.items()
+        if kind not in sync.worker.kinds
+    }
+    for table in sorted(missing.keys() & sqlalchemy.inspect(session.connection()).get_table_names()):
         rows = sqlalchemy.select(sqlalchemy.func.count()).select_from(sqlalchemy.table(table))
         if count := session.execute(rows).scalar():
-            yield f"{_SERVICES[table]}: Plait carries out none of the {count} in Neutron's database"
+            what, remedy = missing[table]
+            yield f"{what}: Plait carries out none of the {count} in Neutron's database{remedy}"
