@@ -19,6 +19,8 @@ from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
 from plait.features.chains.flows import SIDE_MACS
 from plait.features.chains.model import (
     Chain,
+    ChainEnd,
+    Classifier,
     Function,
     FunctionMode,
     Member,
@@ -244,7 +246,10 @@ def test_the_matching_chain_with_the_lowest_position_takes_a_packet(position: in
 def _variants() -> Iterator[list[Change]]:
     """Yield, for each thing that a chain's flows depend on, the states that it can have."""
     chains = INSPECT, replace(INSPECT, ports=(), targets=("clients",), functions=("ids", "wall")), None
-    yield [Change(Chain, "inspect", each) for each in chains]
+    both_ways = Classifier(end(A), end(B), 6, Protocol.TCP, target_ports=(443, 443))
+    by_ports = replace(INSPECT, sources=(), targets=(), ports=(), classifiers=(both_ways,))
+    one_way = replace(by_ports, classifiers=(Classifier(end(A)),), is_one_way=True)
+    yield [Change(Chain, "inspect", each) for each in (*chains, by_ports, one_way)]
     for each in (WALL, IDS):
         forms = each, each.without(f"{each.id}0-in"), replace(each, probe_ms=None, networks=("side", "apart"))
         steps = [Step(chain="inspect", function=form) for form in forms]
@@ -270,3 +275,79 @@ def test_incremental_flows_equal_fresh_ones_and_are_declared(seed: int) -> None:
         assert (compiler.flows, compiler.meters) == (fresh.flows, fresh.meters)
         for key in touched.flows & compiler.flows.keys():
             check(Flow(key, compiler.flows[key].instructions))
+
+
+def classified(*classifiers: Classifier, is_one_way: bool = True, **world: Any) -> Stored:
+    by_ports = replace(
+        INSPECT, sources=(), targets=(), ports=(), classifiers=classifiers, is_one_way=is_one_way
+    )
+    return stored(chains=[by_ports], **world)
+
+
+def end(port: Port) -> ChainEnd:
+    return ChainEnd(port.network, port.id)
+
+
+THROUGH = ["wall0-out", "ids0-out"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_steered"),
+    [
+        ({}, True),
+        ({"version": 6}, False),
+        ({"target": end(B)}, True),
+        ({"target": end(STRANGER)}, False),
+        ({"source_prefix": "10.1.0.0/24", "target_prefix": "10.2.0.10/32"}, True),
+        ({"source_prefix": "10.2.0.0/24"}, False),
+        ({"target_prefix": "10.1.0.0/24"}, False),
+        ({"protocol": Protocol.UDP}, False),
+        ({"protocol": Protocol.TCP, "source_ports": (1024, 65535), "target_ports": (400, 443)}, True),
+        ({"protocol": Protocol.TCP, "target_ports": (444, 500)}, False),
+        ({"protocol": Protocol.TCP, "source_ports": (443, 443)}, False),
+    ],
+)
+def test_a_classifier_steers_the_packets_that_match_all_its_fields(fields: Any, is_steered: bool) -> None:
+    world = classified(Classifier(end(A), **fields))
+    assert way(send(world, A, tcp(A, B))) == [*THROUGH * is_steered, "b"]
+
+
+@pytest.mark.parametrize("version", [4, 6])
+@pytest.mark.parametrize("is_one_way", [True, False])
+def test_answers_of_a_classifier_pass_the_functions_unless_the_chain_is_one_way(
+    version: int, is_one_way: bool
+) -> None:
+    https = Classifier(end(A), end(B), version, Protocol.TCP, target_ports=(443, 443))
+    world, request = classified(https, is_one_way=is_one_way), tcp(A, B, version=version)
+    assert way(send(world, A, request)) == [*THROUGH, "b"]
+    assert way(send(world, A, Packet({**request.fields, "ip_frag": 3, "tp_dst": 0}, 100))) == [*THROUGH, "b"]
+    assert way(send(world, STRANGER, tcp(STRANGER, B, version=version))) == ["b"]
+    answer = packets.answer(request, mac_number(B.mac), mac_number(GATEWAY))
+    assert way(send(world, B, answer)) == (["a"] if is_one_way else ["ids0-in", "wall0-in", "a"])
+
+
+def test_a_member_of_a_one_way_chain_may_have_one_port() -> None:
+    armed = replace(WALL, members=(Member("wall2-in", "wall2-in", 0),), probe_ms=None)
+    world = classified(Classifier(end(A)), functions=[armed, IDS])
+    assert way(send(world, A, tcp(A, B))) == ["wall2-in", "ids0-out", "b"]
+
+
+def test_a_classifier_drops_the_packets_of_a_port_that_no_router_joins_with_the_functions() -> None:
+    (reason,) = way(send(classified(Classifier(end(TWIN))), TWIN, tcp(TWIN, LONE, to_mac=LONE.mac)))
+    assert "no router joins" in reason
+
+
+@pytest.mark.parametrize("to", ["stranger", "wall0-out"])
+def test_arp_and_nd_between_ports_without_port_security_take_no_chain(to: str) -> None:
+    sender = port("open", "side", 11, "h1")
+    ports = [replace(each, security=False, has_unknown_addresses=True) for each in (sender, PORTS[to])]
+    world = classified(Classifier(end(sender)), Classifier(end(sender), version=6), ports=ports)
+    for own, asked in zip(sender.ips, PORTS[to].ips, strict=True):
+        request = packets.request(sender.mac, own, asked)
+        answer = (
+            {"icmpv6_type": 136, "ipv6_dst": request.fields["nd_target"]} if ":" in own else {"arp_op": 2}
+        )
+        packet = Packet({**request.fields, **answer, "eth_dst": mac_number(PORTS[to].mac)}, 100)
+        path = send(world, sender, packet)
+        assert [each.port for each in path.arrivals] == [to]
+        assert not any(leg.member_port for leg in path.legs)

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
-from plait.features.chains.model import CHAINS, STEPS_OF_PORT, Member, Step
+from plait.features.chains.model import CHAINS, CLASSIFIES, STEPS_OF_PORT, Member, Step
 from plait.features.chains.probes import MemberProbes
-from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, members_may_differ
+from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, is_end, members_may_differ
 from plait.model.entities import Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -40,13 +40,13 @@ _ENDS = (("i", "1"), ("e", "2"))
 def _is_in_chain(view: View, port: Port) -> bool:
     endpoint = view.endpoint(port.id)
     is_steered = endpoint is not None and chains_of(Lens(view), endpoint.groups)
-    return bool(is_steered or view.members(STEPS_OF_PORT, port.id))
+    return bool(is_steered or is_end(view, port.id) or view.members(STEPS_OF_PORT, port.id))
 
 
 class ChainSteering(Part):
     """Keeps the ends and the members of chains off the fast path."""
 
-    abilities = (CHAINS,)
+    abilities = (CHAINS, CLASSIFIES)
     switch_only = (SwitchOnly(_is_in_chain, (CHAIN_KEY, STEP_KEY)),)
 
 

@@ -6,13 +6,14 @@ from plait.diagnose.extension import Detour, Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
 from plait.features.chains.flows import SIDE_MACS
-from plait.features.chains.model import STEPS_OF_PORT, Chain, Function, MemberHealth, Step
+from plait.features.chains.model import STEPS_OF_PORT, Chain, Classifier, Function, MemberHealth, Step
 from plait.features.chains.records import FUNCTION, function_healths, port_keys
 from plait.features.chains.states import FunctionCondition, condition_of, states_of
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Entity, Port
-from plait.model.topology import Topology
+from plait.model.policy import Protocol
+from plait.model.topology import Topology, span
 from plait.model.verdict import Attempt
 from plait.model.view.view import View
 from plait.store import keys
@@ -86,7 +87,7 @@ class _Chains(Diagnosis):
             view.members(STEPS_OF_PORT, port).values() if packet.fields.get("eth_src") in SIDE_MACS else ()
         )
         members = (each.function.member_at(port) for each in steps if isinstance(each, Step))
-        return next((other for each in filter(None, members) for other in each.ports if other != port), None)
+        return next((each.egress if each.ingress == port else each.ingress for each in members if each), None)
 
     def name_behind(self, stored: Stored, port: str) -> str | None:
         steps = (each for each in stored.of(Step).values() if each.function.member_at(port))
@@ -130,6 +131,23 @@ def _matches(chain: Chain, ends: tuple[Port, Port], attempt: Attempt) -> bool:
     def joins(sender: Port, receiver: Port) -> bool:
         return bool({*sender.groups} & {*chain.sources} and {*receiver.groups} & {*chain.targets})
 
+    if chain.classifiers is not None:
+        answers = () if chain.is_one_way else (each.of_answers() for each in chain.classifiers)
+        return any(_classifies(each, ends, attempt) for each in (*chain.classifiers, *answers) if each)
     if joins(*ends):
         return chain.covers(attempt.protocol, attempt.number)
-    return not chain.ports and joins(ends[1], ends[0])
+    return not chain.ports and not chain.is_one_way and joins(ends[1], ends[0])
+
+
+def _classifies(classifier: Classifier, ends: tuple[Port, Port], attempt: Attempt) -> bool:
+    """The source port of an attempt is not known, so it counts as matching."""
+    first, last = classifier.target_ports or (attempt.number, attempt.number)
+    addresses = attempt.source, attempt.target
+    everything = "::/0" if classifier.version == 6 else "0.0.0.0/0"
+    prefixes = (span(each or everything) for each in (classifier.source_prefix, classifier.target_prefix))
+    return (
+        all(end.port == port.id for end, port in zip(classifier.ends, ends, strict=False))
+        and all(prefix.covers(span(each)) for prefix, each in zip(prefixes, addresses, strict=True))
+        and classifier.protocol in (Protocol.ANY, attempt.protocol)
+        and first <= attempt.number <= last
+    )

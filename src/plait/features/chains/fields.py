@@ -1,6 +1,6 @@
 """The fields and the rows of service chains and their functions."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
@@ -14,6 +14,8 @@ from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
 from plait.intent import Intent
 from plait.intent.policy.labels import labels
 from plait.model import spelling
+from plait.model.entities import Port
+from plait.store import keys
 from plait.store.reads import read_objects
 
 STATES: tuple[str, ...] = CONDITIONS
@@ -199,17 +201,31 @@ async def chain_rows(intent: Intent, found: Sequence[Chain]) -> list[ChainRow]:
     passed = await function_rows(intent, await read_objects(intent.store, Function, wanted))
     names = await labels(intent.store, (id for each in found for id in (*each.sources, *each.targets)))
     names |= {each["id"]: each["name"] for each in passed}
+    ends = sorted({keys.port(end.network, end.port) for each in found for end in each.ends})
+    names |= {each.id: each.name for each in await read_objects(intent.store, Port, ends)}
     states = {each["id"]: each["state"] for each in passed}
     return [
         row_of(ChainRow, ChainFields, each)
         | {
-            "from": [names.get(id, id) for id in each.sources],
-            "to": [names.get(id, id) for id in each.targets],
+            "from": [names.get(id, id) for id in _senders(each)],
+            "to": [names.get(id, id) for id in _receivers(each)],
             "through": [names.get(id, id) for id in each.functions],
             "state": max((states.get(id, STATES[-1]) for id in each.functions), key=STATES.index),
         }
         for each in found
     ]
+
+
+def _senders(chain: Chain) -> Iterable[str]:
+    """Return its groups, or its classifiers' ports."""
+    return chain.sources or dict.fromkeys(each.source.port for each in chain.classifiers or ())
+
+
+def _receivers(chain: Chain) -> Iterable[str]:
+    """Return its groups, or its classifiers' ports and prefixes."""
+    return chain.targets or dict.fromkeys(
+        each.target.port if each.target else each.target_prefix or "any" for each in chain.classifiers or ()
+    )
 
 
 def _member_row(state: MemberState, *, has_bridge: bool) -> MemberRow:

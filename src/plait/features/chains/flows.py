@@ -1,6 +1,7 @@
 """A packet leaves its path at L2, on the sender's host, and passes one function after another.
 
     L2              sender in a group of one end, receiver in one of the other, and the port --> CHAIN
+                    or from a classifier's port, and as it says --> CHAIN
     CHAIN           a member of the next function, by a hash of both addresses --> RESTORE, or TRANSPORT
     PORT_SECURITY   back from a member --> CHAIN; from the last one --> CHAIN_END
     CHAIN_END       the receiver, by its address --> L2
@@ -33,7 +34,7 @@ STEP bits 8 - 31   the host's number of the chain
 Values without a chain's number are reasons to drop the packet (`ChainRefusal`).
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from itertools import product
 from typing import Final
@@ -42,6 +43,7 @@ from plait.apps.tracking import receiver
 from plait.features.chains.model import (
     MAX_POSITION,
     Chain,
+    Classifier,
     Function,
     FunctionMode,
     Member,
@@ -50,6 +52,7 @@ from plait.features.chains.model import (
 )
 from plait.features.chains.view import (
     chains_of,
+    classifying,
     function_of,
     has_members_here,
     meter_of_probes,
@@ -60,20 +63,32 @@ from plait.features.on_demand.flows import asked_network, asking
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.matches import FRAGMENT, IP_TYPES, UNICAST, Fields
+from plait.flows.matches import (
+    ADVERTISEMENT,
+    ARP,
+    ETH_TYPES,
+    FRAGMENT,
+    IP_TYPES,
+    SOLICITATION,
+    UNICAST,
+    Fields,
+)
 from plait.flows.pipeline import ChainRefusal, Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
+from plait.model.policy import Protocol
 from plait.model.slots import port_prefixes
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.internet import ETHERNET_HEADER_BYTES
-from plait.wire.openflow.actions import apply, conjunction, goto, instructions, multipath, set_field
-from plait.wire.openflow.oxm import match
+from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_ICMPV6
+from plait.wire.openflow.actions import apply, conjunction, goto, instructions, multipath, resubmit, set_field
+from plait.wire.openflow.oxm import Value, match
 
 _LOWEST_PRIORITY = 1000
 """In L2: above all flows to endpoints."""
 _TO_CHAIN = goto(Table.CHAIN)
+_ABOVE_CHAINS = _LOWEST_PRIORITY + 2 * MAX_POSITION
+_DISCOVERY = SOLICITATION, ADVERTISEMENT | {"nw_ttl": 255}
 _PROBES_PER_S = 1000
 """Three times as many as all members of a function return at the shortest interval."""
 
@@ -108,9 +123,9 @@ def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     chain, number = lens.get(Chain, id), number_of(lens, id)
     if chain is None or number is None:
         return
-    for direction in ChainDirection:
+    for direction in _directions(chain):
         course = _OneDirection(lens, chain, number, direction)
-        yield from course.from_senders()
+        yield from course.from_senders() if chain.classifiers is None else course.from_classifiers()
         yield from course.from_members()
 
 
@@ -118,14 +133,17 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """An endpoint as a receiver: packets to it enter its chains, and return to it after the last function."""
     endpoint = lens.endpoint(id)
     chains = chains_of(lens, endpoint.groups) if endpoint is not None and endpoint.groups else ()
-    network = lens.network(endpoint.network) if endpoint is not None and chains else None
+    others = classifying(lens)
+    network = lens.network(endpoint.network) if endpoint is not None and (chains or others) else None
     if endpoint is None or network is None:
         return
-    for chain, direction in product(chains, ChainDirection):
+    for chain in others:
+        yield from _to_classified(lens, chain, endpoint, network.vni)
+    for chain, direction in ((each, direction) for each in chains for direction in _directions(each)):
         number = number_of(lens, chain.id)
         if number is None or set(endpoint.groups).isdisjoint(_ends(chain, direction)[1]):
             continue
-        is_joined = networks_of_functions(lens, chain.id) <= set(lens.joined(endpoint.network))
+        is_joined = _is_joined(lens, chain, endpoint)
         clause = apply(conjunction(_conjunction(number, direction, is_joined=is_joined), 1, 2))
         for mac in {endpoint.mac, *(mac for _, mac in endpoint.macs)}:
             to_mac = match(**NETWORK.is_(network.vni), eth_dst=mac_number(mac))
@@ -147,6 +165,22 @@ def lookups(lens: Lens, id: str) -> Iterator[Flow]:
                 **prefix_match(subnet.prefix, "dst"),
             }
             yield asking(Table.CHAIN_END, returned, network)
+
+
+def _to_classified(lens: Lens, chain: Chain, endpoint: ResolvedEndpoint, vni: int) -> Iterator[Flow]:
+    """Yield the flows from the last function to an endpoint, if a classifier's packets may be for it."""
+    number = number_of(lens, chain.id)
+    if number is None or not has_members_here(lens, chain.id) or not _is_joined(lens, chain, endpoint):
+        return
+    for direction in _directions(chain):
+        if any(
+            each.target is None or each.target.port == endpoint.id for each in _classifiers(chain, direction)
+        ):
+            yield from _to_receiver(endpoint, vni, step_mark(number, direction))
+
+
+def _is_joined(lens: Lens, chain: Chain, endpoint: ResolvedEndpoint) -> bool:
+    return networks_of_functions(lens, chain.id) <= set(lens.joined(endpoint.network))
 
 
 def _to_receiver(endpoint: ResolvedEndpoint, vni: int, mark: int) -> Iterator[Flow]:
@@ -187,6 +221,30 @@ class _OneDirection:
             clauses += conjunction(joined, 2, 2)
         for policy, traffic in product(policies, _traffic(self._chain, self._direction)):
             yield flow(Table.L2, priority, match(**POLICY.is_(policy), **traffic), apply(clauses))
+
+    def from_classifiers(self) -> Iterator[Flow]:
+        """Yield the flows for packets of the ports on this host that classifiers name."""
+        lens, priority, first = self._lens, _priority(self._chain, self._direction), self._next(0)
+        if first is None:
+            return
+        for each in _classifiers(self._chain, self._direction):
+            sender = _here(lens, each.source.port)
+            receiver = None if each.target is None else lens.endpoint(each.target.port)
+            if sender is None or (each.target is not None and receiver is None):
+                continue
+            is_joined = all(
+                _is_joined(lens, self._chain, end) for end in (sender, receiver) if end is not None
+            )
+            if each.version == 6 and not sender.security:
+                yield from _discovery_of(sender)
+            choose, choices = self._into(first)
+            yield from choices if is_joined else ()
+            for to, traffic in product(_frames_to(lens, receiver), _classified(each)):
+                matched = match(in_port=sender.ofport or 0, **to, **traffic)
+                if is_joined:
+                    yield flow(Table.L2, priority, matched, instructions(apply(choose), _TO_CHAIN))
+                else:
+                    yield from _refused(priority, matched, ChainRefusal.NOT_JOINED)
 
     def from_members(self) -> Iterator[Flow | Meter]:
         """Yield the flows for packets that pass members on this host."""
@@ -249,6 +307,61 @@ class _OneDirection:
         return instructions(
             apply(NETWORK.set(network.vni), macs, tunnel_to(host.vtep)), goto(Table.TRANSPORT)
         )
+
+
+def _directions(chain: Chain) -> Iterable[ChainDirection]:
+    return (ChainDirection.REQUEST,) if chain.is_one_way else ChainDirection
+
+
+def _classifiers(chain: Chain, direction: ChainDirection) -> Iterable[Classifier]:
+    own = chain.classifiers or ()
+    return own if direction is ChainDirection.REQUEST else filter(None, (each.of_answers() for each in own))
+
+
+def _frames_to(lens: Lens, receiver: ResolvedEndpoint | None) -> Iterator[Fields]:
+    """Yield the matches of frames for an endpoint, or for any."""
+    if receiver is None:
+        yield UNICAST
+    elif (network := lens.network(receiver.network)) is not None:
+        for mac in {receiver.mac, *(mac for _, mac in receiver.macs)}:
+            yield {**NETWORK.is_(network.vni), "eth_dst": mac_number(mac)}
+
+
+def _discovery_of(sender: ResolvedEndpoint) -> Iterator[Flow]:
+    """ND would not survive a router. Without its input port it matches no classifier."""
+    unchained = apply(set_field("in_port", 0), resubmit(Table.L2))
+    for each in _DISCOVERY:
+        yield flow(Table.L2, _ABOVE_CHAINS, match(in_port=sender.ofport or 0, **UNICAST, **each), unchained)
+
+
+def _classified(classifier: Classifier) -> Iterator[Fields]:
+    """Yield the matches of a classifier's headers."""
+    protocol = classifier.protocol
+    fields: dict[str, Value] = {"eth_type": ETH_TYPES[classifier.version]}
+    if classifier.source_prefix is not None:
+        fields |= prefix_match(classifier.source_prefix, "src")
+    if classifier.target_prefix is not None:
+        fields |= prefix_match(classifier.target_prefix, "dst")
+    if protocol is Protocol.ANY:
+        yield fields
+        return
+    is_icmpv6 = protocol is Protocol.ICMP and classifier.version == 6
+    own = {**fields, "ip_proto": PROTO_ICMPV6 if is_icmpv6 else protocol.number}
+    ranges = [
+        [None] if each is None else port_prefixes(*each)
+        for each in (classifier.source_ports, classifier.target_ports)
+    ]
+    for both in product(*ranges):
+        yield own | {
+            f"{protocol}_{end}": each
+            for end, each in zip(("src", "dst"), both, strict=True)
+            if each is not None
+        }
+    # Rule 3. Later fragments of IPv6 have no protocol either.
+    if classifier.version == 6:
+        yield {**fields, **FRAGMENT}
+    elif classifier.source_ports or classifier.target_ports:
+        yield {**own, **FRAGMENT}
 
 
 def _ends(chain: Chain, direction: ChainDirection) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -329,6 +442,12 @@ def _passage(
         to_port = {**NETWORK.is_(network.vni), "eth_dst": mac_number(entrance.mac)}
         chained = match(**to_port, eth_src=CHAINED_MAC)
         yield flow(Table.L2, 210, chained, _way_in(function, entrance, network.vni, direction))
+        # Ports without port security answer a router's ARP and ND themselves.
+        delivered = instructions(apply(receiver(entrance.ofport or 0)), goto(Table.RESTORE))
+        for each in (
+            (ARP, *_DISCOVERY) if function.mode is FunctionMode.ROUTER and not entrance.security else ()
+        ):
+            yield flow(Table.L2, 205, match(**to_port, **each), delivered)
         # A sender could otherwise skip the functions before this one.
         yield from _refused(200, match(**to_port), ChainRefusal.NOT_CHAINED)
     if exit is not None:

@@ -13,8 +13,11 @@ from msgspec.structs import replace
 
 from plait.features.chains.model import (
     CHAINS,
+    CLASSIFIES,
     MAX_MEMBERS,
     Chain,
+    ChainEnd,
+    Classifier,
     Function,
     FunctionMode,
     Member,
@@ -121,16 +124,19 @@ class Functions(NamedObjects[Function]):
         )
         ports = [port for port, _ in found]
         both = list(zip(ports[::2], ports[1::2], strict=True))
-        _check_ports(function, ports)
+        _check_ports(function, [port for pair in both for port in _distinct(function, *pair)])
         for ingress, egress in both:
             _check_pair(ingress, egress, both[0], is_new=function.member_at(ingress.id) is None)
         networks = tuple(port.network for port in ports[:2])
         await self._refuse_physical(networks)
-        new = [(port, revision) for port, revision in found if function.member_at(port.id) is None]
+        new = list({each[0].id: each for each in found if function.member_at(each[0].id) is None}.values())
         compares = [KeyAt(keys.port(port.network, port.id), revision) for port, revision in new]
         unused = await self._unused([port for port, _ in new])
         members = _in_slots(function.members, [(ingress.id, egress.id) for ingress, egress in both])
-        return replace(function, members=members, networks=networks), (*compares, *unused)
+        after = replace(function, members=members, networks=networks)
+        if function.chain is not None:
+            _check_directions((await self._resolve(Chain, function.chain))[0], after)
+        return after, (*compares, *unused)
 
     async def _unused(self, ports: Sequence[Port]) -> Sequence[Compare]:
         """Return the compares that keep ports out of other functions. Raises Taken."""
@@ -157,6 +163,21 @@ async def _refuse_chained(store: Store, function: Function, way_out: str) -> Non
     if function.chain is not None:
         chain, _ = await names.resolve(store, Chain, function.project, function.chain)
         raise InUse(f"function {function.name!r} is in chain {chain.name!r}", way_out)
+
+
+def _distinct(function: Function, ingress: Port, egress: Port) -> tuple[Port, ...]:
+    """Return a member's ports. A router without probes may have one port for both ends."""
+    may_share = function.mode is FunctionMode.ROUTER and function.probe_ms is None
+    return (ingress,) if may_share and ingress.id == egress.id else (ingress, egress)
+
+
+def _check_directions(chain: Chain, function: Function) -> None:
+    """Raise Invalid if the port that a packet returns by would not identify its direction."""
+    if not chain.is_one_way and any(each.ingress == each.egress for each in function.members):
+        raise Invalid(
+            f"chain {chain.name!r} steers replies, but a member of function {function.name!r} has one port: "
+            "give it two"
+        )
 
 
 def _check_ports(function: Function, ports: Sequence[Port]) -> None:
@@ -198,12 +219,16 @@ _ChainPlan = Plan[tuple[Chain, Sequence[str]]]
 
 
 class ChainSettings(TypedDict, total=False):
-    """The groups and functions of a chain by name or id, and its ports."""
+    """The groups and functions of a chain by name or id, and its ports.
+
+    Classifiers name their ports in the same way, and need no networks.
+    """
 
     sources: Sequence[str]
     targets: Sequence[str]
     functions: Sequence[str]
     ports: Sequence[PortRange]
+    classifiers: Sequence[Classifier]
 
 
 class Chains(NamedObjects[Chain]):
@@ -212,13 +237,20 @@ class Chains(NamedObjects[Chain]):
     kind = Chain
 
     async def create(
-        self, name: str, *, position: int | None = None, **course: Unpack[ChainSettings]
+        self,
+        name: str,
+        *,
+        position: int | None = None,
+        is_one_way: bool = False,
+        **course: Unpack[ChainSettings],
     ) -> Chain:
         """A new chain, by default behind all others.
 
         Raises NotFound (group, function), Taken (name, position), InUse (function), IntentError, Invalid.
         """
         await refuse_older_agents(self.store, CHAINS, "steer packets through chains")
+        if is_one_way or "classifiers" in course:
+            await refuse_older_agents(self.store, CLASSIFIES, "obey the classifiers of chains")
 
         async def make(failed: Failed) -> _ChainPlan:
             await self._refuse_taken(name, failed)
@@ -227,6 +259,7 @@ class Chains(NamedObjects[Chain]):
                 name=name,
                 project=self.project,
                 position=await self._position(position),
+                is_one_way=is_one_way,
                 **{"sources": (), "targets": (), "functions": (), **await self._by_ids(course)},
             )
             return await self._plan(None, chain, plan_creation(chain))
@@ -273,7 +306,18 @@ class Chains(NamedObjects[Chain]):
             fields["functions"] = tuple(function.id for function, _ in functions)
         if "ports" in course:
             fields["ports"] = tuple(dict.fromkeys(course["ports"]))
+        if "classifiers" in course:
+            fields["classifiers"] = await self._with_ends(course["classifiers"])
         return fields
+
+    async def _with_ends(self, classifiers: Sequence[Classifier]) -> tuple[Classifier, ...]:
+        refs = sorted({end.port for each in classifiers for end in each.ends})
+        found = await names.resolve_all(self.store, Port, self.project, refs)
+        ends = {ref: ChainEnd(port.network, port.id) for ref, (port, _) in zip(refs, found, strict=True)}
+        return tuple(
+            replace(each, source=ends[each.source.port], target=each.target and ends[each.target.port])
+            for each in classifiers
+        )
 
     async def _position(self, wanted: int | None) -> int:
         prefix = positions_prefix(self.project)
@@ -301,12 +345,18 @@ class Chains(NamedObjects[Chain]):
         moved = sorted(functions.symmetric_difference(before.functions if before else ()))
         for function, revision in await names.resolve_all(self.store, Function, self.project, moved):
             if joins := function.id in functions:
+                _check_directions(chain, function)
                 await _refuse_chained(
                     self.store, function, "create another function with another pair of ports"
                 )
             more = function_changed(function, replace(function, chain=chain.id if joins else None), revision)
             compares += more[0]
             writes += more[1]
+        new = sorted(
+            end.port for end in (after.ends if after else frozenset()) - {*(before.ends if before else ())}
+        )
+        for port, revision in await names.resolve_all(self.store, Port, self.project, new):
+            compares.append(KeyAt(keys.port(port.network, port.id), revision))
         of_health = health_prefix(chain.id)
         later = [each.key for each in writes if isinstance(each, Delete) and each.key.startswith(of_health)]
         return Plan((chain, later), tuple(compares), tuple(each for each in writes if each.key not in later))

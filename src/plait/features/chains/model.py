@@ -1,6 +1,7 @@
 """The types of service chains.
 
 Chain          which packets, and the functions that they pass, in order
+Classifier     packets of one port that take a chain, in place of those between security groups
 Function       one kind of work on packets, done by any of its members
 Member         a pair of ports: packets enter the function by one and leave it by the other
 Step           a function as a part of its chain, for agents
@@ -23,6 +24,8 @@ from plait.model.services import MIN_INTERVAL_MS
 
 CHAINS = "chains"
 """The ability of an agent to steer packets through chains."""
+CLASSIFIES = "chain classifiers"
+"""The ability of an agent to obey `Chain.classifiers` and `Chain.is_one_way`."""
 
 STEPS, STEPS_OF_NETWORK = FeatureKey("steps"), FeatureKey("steps of network")
 STEPS_OF_PORT, HEALTHS = FeatureKey("steps of port"), FeatureKey("member healths")
@@ -32,6 +35,9 @@ MAX_MEMBERS = 16
 MAX_STEPS = 8
 MAX_GROUPS = 8
 MAX_PORT_RANGES = 16
+MAX_CLASSIFIERS = 32
+MAX_ENDS = 8
+"""The ports that the classifiers of one chain name. Each has records, and all are in one commit."""
 MAX_POSITION = 10_000
 MAX_PROBE_MS = 3_600_000
 
@@ -56,7 +62,8 @@ class OnFailure(StrEnum):
 class Member(msgspec.Struct, frozen=True, gc=False):
     """Ids of two ports of one host. Requests enter by `ingress` and answers by `egress`.
 
-    A member keeps its `slot`, so that a change of another member moves none of its connections.
+    A member keeps its `slot`, so that a change of another member moves none of its connections. In a one-way
+    chain both may be one port.
     """
 
     ingress: str
@@ -140,11 +147,55 @@ class PortRange(msgspec.Struct, frozen=True, gc=False):
         return f"{self.first}{last}/{self.protocol}"
 
 
+class ChainEnd(msgspec.Struct, frozen=True, gc=False):
+    """A port that a classifier names, with its network."""
+
+    network: str
+    port: str
+
+
+class Classifier(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """Requests of IP `version` from the port `source` to the port `target`, or to any endpoint.
+
+    Each further field that is set has to match. Port ranges are closed.
+    """
+
+    source: ChainEnd
+    target: ChainEnd | None = None
+    version: int = 4
+    protocol: Protocol = Protocol.ANY
+    source_prefix: str | None = None
+    target_prefix: str | None = None
+    source_ports: tuple[int, int] | None = None
+    target_ports: tuple[int, int] | None = None
+
+    def __post_init__(self) -> None:
+        for prefix in filter(None, (self.source_prefix, self.target_prefix)):
+            if checks.prefix(prefix).version != self.version:
+                raise Invalid(f"prefix {prefix} is not of IPv{self.version}: choose the other IP version")
+        for ports in filter(None, (self.source_ports, self.target_ports)):
+            PortRange(self.protocol, *ports)
+
+    @property
+    def ends(self) -> tuple[ChainEnd, ...]:
+        return (self.source,) if self.target is None else (self.source, self.target)
+
+    def of_answers(self) -> "Classifier | None":
+        """Return the classifier of the replies; None without a target, which would send them."""
+        if self.target is None:
+            return None
+        prefixes, ports = (self.target_prefix, self.source_prefix), (self.target_ports, self.source_ports)
+        return Classifier(self.target, self.source, self.version, self.protocol, *prefixes, *ports)
+
+
 class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A service chain.
 
     Requests from members of the security groups `sources` to `ports` of members of `targets` pass `functions`
     in this order, and replies pass them in reverse. Without `ports`, the chain applies to all IP packets.
+
+    With `classifiers`, these select the requests instead. A deleted port takes its classifiers along, so none
+    may be left. `is_one_way`: replies take no function.
 
     A packet takes one chain: of those that match, the one with the lowest `position`, which is unique in the
     project.
@@ -160,14 +211,23 @@ class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
     position: int
     project: str = DEFAULT_PROJECT
     ports: tuple[PortRange, ...] = ()
+    classifiers: tuple[Classifier, ...] | None = None
+    is_one_way: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "chain id")
         checks.name(self.name, "chain")
         checks.name(self.project, "project")
+        by_groups = self.classifiers is None
+        if not by_groups and (self.groups or self.ports):
+            raise Invalid(f"chain {self.name!r} has classifiers: leave out security groups and ports")
+        if not self.is_one_way and any(each.target is None for each in self.classifiers or ()):
+            raise Invalid(f"chain {self.name!r} steers replies: name each classifier's destination port")
         for what, some, least, most in (
-            ("source security groups", self.sources, 1, MAX_GROUPS),
-            ("target security groups", self.targets, 1, MAX_GROUPS),
+            ("source security groups", self.sources, int(by_groups), MAX_GROUPS),
+            ("target security groups", self.targets, int(by_groups), MAX_GROUPS),
+            ("classifiers", self.classifiers or (), 0, MAX_CLASSIFIERS),
+            ("ports in its classifiers", self.ends, 0, MAX_ENDS),
             ("functions", self.functions, 1, MAX_STEPS),
             ("ranges of ports", self.ports, 0, MAX_PORT_RANGES),
         ):
@@ -182,6 +242,21 @@ class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
     def groups(self) -> frozenset[str]:
         """The security groups at both ends."""
         return frozenset((*self.sources, *self.targets))
+
+    @property
+    def ends(self) -> frozenset[ChainEnd]:
+        """The ports that its classifiers name."""
+        return frozenset(end for each in self.classifiers or () for end in each.ends)
+
+    @property
+    def needs_schema(self) -> int:
+        """An older agent would steer no packet of a classifier, and the replies of a one-way chain."""
+        return 5 if self.classifiers is not None or self.is_one_way else 1
+
+    def without(self, port: str) -> "Chain":
+        """Return the chain without the classifiers that name a port."""
+        kept = (each for each in self.classifiers or () if all(end.port != port for end in each.ends))
+        return msgspec.structs.replace(self, classifiers=tuple(kept))
 
     def covers(self, protocol: Protocol, number: int) -> bool:
         """Return whether the chain applies to requests to this port."""

@@ -3,6 +3,7 @@
 function/<f>/info                          a function
 chain/<c>/info, step/<f>, health/<f>/<p>   a chain; its functions (copies); their members' health
 net/<n>/chain/<c>/<f>                      the chains that have a function in a network (an index)
+net/<n>/chain/<c>/<c>                      the same for those with a classifier that names a port there
 alloc/chain/<project>/<position>           the claim of a chain's position
 
 The host of a member's ingress port `p` writes its health.
@@ -72,12 +73,16 @@ def _function_needs(function: Function) -> Iterator[str]:
 
 
 def _of_chain(chain: Chain) -> Derived:
-    """Its position."""
+    """Its position, and for its classifiers the uses of ports and its place in their networks."""
     yield f"{positions_prefix(chain.project)}{chain.position}", chain.id
+    for end in chain.ends:
+        yield keys.used(end.port, Chain.kind, chain.id), chain.id
+        yield ON_NETWORK.key(end.network, chain.id, chain.id), chain.id
 
 
 def _chain_needs(chain: Chain) -> Iterator[str]:
     yield from map(keys.group, sorted(chain.groups))
+    yield from sorted(keys.port(end.network, end.port) for end in chain.ends)
     yield from (STEP.key(chain.id, function) for function in chain.functions)
 
 
@@ -88,6 +93,10 @@ def _health_needs(health: MemberHealth) -> Iterator[str]:
 
 def _release(function: Function, deleted: str, revision: Revision) -> Sequence[Write]:
     return function_changed(function, function.without(deleted), revision)[1]
+
+
+def _release_end(chain: Chain, deleted: str, revision: Revision) -> Sequence[Write]:
+    return updated(chain, chain.without(deleted), revision)[1]
 
 
 async def _refuse_delete(store: Store, group: Entity) -> None:
@@ -126,6 +135,8 @@ CHAIN = RecordKind(
     names="chain",
     derived=_of_chain,
     needs=_chain_needs,
+    used_as=Chain.kind,
+    release=_release_end,
     refuse_delete=_refuse_delete,
     faults=_faults,
     view_id="{id}",

@@ -1,6 +1,7 @@
 """The chains in a host's view. Pure.
 
-A host follows the chains of its ports' security groups, and those with a function in its ports' networks.
+A host follows the chains of its ports' security groups, and those with a function or a classifier's port in
+its ports' networks.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,6 +29,7 @@ from plait.store.view_loader import Source, ViewLoader
 
 CHAIN_KEY, STEP_KEY = FeatureKey("chain"), FeatureKey("step")
 _OF_GROUP = FeatureKey("chains of group")
+_OF_END, _CLASSIFYING = FeatureKey("chains of end"), FeatureKey("classifying chains")
 _NUMBERING = Numbering({CHAIN_KEY}, "chain", Space(1, 0xFFFFFF), lambda view: view.ids(Chain))
 
 
@@ -40,6 +42,16 @@ def chains_of(lens: Lens, groups: Iterable[str]) -> list[Chain]:
     """Return the chains that have one of these security groups at an end, sorted by id."""
     found = {id: each for group in groups for id, each in lens.members(_OF_GROUP, group).items()}
     return [each for _, each in sorted(found.items()) if isinstance(each, Chain)]
+
+
+def classifying(lens: Lens) -> list[Chain]:
+    """Return the chains that have classifiers, sorted by id."""
+    return [each for _, each in sorted(lens.members(_CLASSIFYING, "").items()) if isinstance(each, Chain)]
+
+
+def is_end(view: View, port: str) -> bool:
+    """Return whether a classifier names a port."""
+    return bool(view.members(_OF_END, port))
 
 
 def function_of(lens: Lens, chain: str, id: str) -> Function | None:
@@ -73,7 +85,11 @@ def _functions(lens: Lens, chain: str) -> Iterator[Function]:
 
 
 def _of_chain(chain: Chain) -> Iterator[Key]:
-    return (Key(_OF_GROUP, group) for group in chain.groups)
+    yield from (Key(_OF_GROUP, group) for group in chain.groups)
+    if chain.classifiers:
+        yield Key(_CLASSIFYING, "")
+    for end in chain.ends:
+        yield from (Key(_OF_END, end.port), Key(STEPS_OF_NETWORK, end.network))
 
 
 def _of_step(step: Step) -> Iterator[Key]:
