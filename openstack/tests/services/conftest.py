@@ -15,7 +15,14 @@ from tests.server.conftest import network
 
 __all__ = ("network",)
 
-_COLLECTIONS = ("taas/tap_services", "taas/tap_mirrors")
+_COLLECTIONS = (
+    "sfc/port_chains",
+    "sfc/flow_classifiers",
+    "sfc/port_pair_groups",
+    "sfc/port_pairs",
+    "taas/tap_services",
+    "taas/tap_mirrors",
+)
 """In the order of their deletion."""
 
 

@@ -17,7 +17,7 @@ from tests.cloud.keystone import PASSWORD, Keystone
 from tests.cloud.services import load_services
 
 EXCLUDED = Path(__file__).with_name("excluded.txt")
-_SERVICES = r"tap_as_a_service"
+_SERVICES = r"tap_as_a_service|sfc\.tests"
 ALL = rf"^(tempest\.api\.network|neutron_tempest_plugin\.(({_SERVICES})\.)?api)\."
 
 

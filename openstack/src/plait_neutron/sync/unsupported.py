@@ -36,10 +36,11 @@ _SERVICES = {
     "local_ip_associations": "local IPs",
     "meteringlabels": "metering labels",
     "ndp_proxies": "NDP proxies",
-    "sfc_port_chains": "port chains",
+    "sfc_service_graphs": "service graphs",
 }
 """By table, because their plugins are not loaded."""
 _OPTIONAL = {
+    "sfc_port_chains": ("port chains", "port_chain", "plait-sfc"),
     "tap_flows": ("tap flows", "tap_service", "taas"),
     "tap_mirrors": ("tap mirrors", "tap_mirror", "tapmirror"),
 }
