@@ -53,6 +53,12 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     view = stored["h1"].view("h1")
     opened = (replace(each, has_unknown_addresses=True, security=False) for each in view.all(Port))
     yield "unknown addresses", _changed(view, [Change(Port, each.id, each) for each in opened])
+    view = stored["h1"].view("h1")
+    wired = next(each for each in view.all(Port) if each.name == "wired")
+    yield (
+        "bare metal",
+        _changed(view, [Change(Port, wired.id, replace(wired, is_bare_metal=True, device=None))]),
+    )
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
     yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))

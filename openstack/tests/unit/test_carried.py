@@ -19,6 +19,7 @@ from plait_neutron.ml2.agents import agent_of, map_segments
 from plait_neutron.ml2.zones import offer_zones
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.settler import Settler
+from plait_neutron.sync.unsupported import unsupported
 from tests.unit.neutron_case import Cloud, WithPlait, agent, with_settler
 
 INSTANCE = "6a1f4f0e-3c53-4b8b-9d0c-1d1a7d3c8f11"
@@ -201,6 +202,37 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
             assert await device() == f"tap{port}"[:14]
 
         with_settler(self.hosts, work)
+
+    @pytest.mark.slow
+    def test_a_host_with_an_uplink_serves_a_bare_metal_port(self) -> None:
+        vlan = {"provider:network_type": "vlan", "provider:physical_network": "physnet1"}
+        rack, tunnel = (self.cloud.create("network", name="net", **kind)["id"] for kind in (vlan, {}))
+        metal = {
+            "binding:vnic_type": "baremetal",
+            "binding:host_id": "node-7",
+            "device_owner": "compute:nova",
+        }
+        port, cut_off = (self.cloud.create("port", network_id=each, **metal)["id"] for each in (rack, tunnel))
+        plugin = directory.get_plugin()
+
+        async def work(settler: Settler) -> None:
+            audit, hosts = Audit(settler), []
+            for _ in self.hosts:
+                assert await settler.settle(await audit.differing()) == {}
+                assert await audit.differing() == []
+                (served,) = await settler.plait.ports.list()
+                assert (served.name, served.is_bare_metal, served.device) == (port, True, None)
+                assert [ref.id for ref in audit.left_out] == [cut_off]
+                hosts.append(served.host)
+                (own,) = plugin.get_agents(self.context, {"host": [served.host]})
+                plugin.update_agent(self.context, own["id"], {"agent": {"admin_state_up": False}})
+            assert sorted(hosts) == self.hosts, "it moves to the next host when its agent is disabled"
+            assert await settler.settle(await audit.differing()) == {}
+            assert await settler.plait.ports.list() == []
+            assert {ref.id for ref in audit.left_out} == {port, cut_off}
+
+        with_settler(self.hosts, work)
+        assert unsupported(self.context) == []
 
     @pytest.mark.slow
     def test_a_port_is_not_bound_where_its_physical_network_does_not_lead(self) -> None:

@@ -76,7 +76,7 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
         ):
             yield "choose gateway hosts or turn SNAT off"
         # A subport is on the host of its parent.
-        case Port() if edit.sets("device") or (edit.sets("host") and thing.parent is None):
+        case Port() if edit.sets("device", "is_bare_metal") or (edit.sets("host") and thing.parent is None):
             yield "put a port on a host or a device"
         case Port() if thing.network in external and edit.after is not None:
             is_opened = edit.changes("security") and not thing.security

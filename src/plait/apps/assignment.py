@@ -56,7 +56,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.RESOLVE, 60, match(**here, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES))
     if modes & {Ipv6Mode.STATEFUL, Ipv6Mode.STATELESS}:
         yield flow(Table.RESOLVE, 60, match(**here, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
-    # On a physical network the routers there advertise themselves.
+    # On a physical network the routers there are asked, too (`physical.py`).
     if modes - {Ipv6Mode.OFF} and network.physical is None:
         asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
         yield flow(Table.RESOLVE, 60, match(**here, **ROUTER_SOLICITATION), asked)
@@ -70,7 +70,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     network = lens.network(endpoint.network)
     uplink = None if network is None else lens.uplink(network)
     # On a physical network others have to know it, too.
-    on = b"" if uplink is None else output(uplink)
+    on = b"" if uplink is None or endpoint.is_bare_metal else output(uplink)
     claim = apply(punt(Punt.CLAIM, DISCOVERY_BYTES), on)
     for prefix, mac in endpoint.pairs:
         address, _, bits = prefix.partition("/")

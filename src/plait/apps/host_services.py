@@ -36,7 +36,7 @@ from plait.flows.alias import (
     alias_v6,
 )
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.matches import ECHO_REQUESTS, ICMPV4, version_of
+from plait.flows.matches import ECHO_REQUESTS, ICMPV4, request_for, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
 from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
@@ -90,6 +90,10 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     mac = mac_number(services.mac)
     for address in sorted(addresses):
         yield answering(network.vni, address, answer_with(mac), HOST_PRIORITY)
+        if network.physical is not None and (uplink := lens.uplink(network)) is not None:
+            # Every host would answer with the same MAC.
+            from_wire = match(**NETWORK.is_(network.vni), in_port=uplink, **request_for(address))
+            yield flow(Table.RESOLVE, HOST_PRIORITY + 1, from_wire, b"")
         ping = prefix_match(address, "dst") | (ECHO_REQUESTS[6] if ":" in address else ICMPV4)
         yield flow(
             Table.RESOLVE,

@@ -27,7 +27,7 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to one endpoint."""
     endpoint = lens.endpoint(id)
-    if endpoint is None:
+    if endpoint is None or endpoint.is_bare_metal:
         return
     network = lens.network(endpoint.network)
     if network is None:

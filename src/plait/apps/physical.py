@@ -29,12 +29,13 @@ Source: RFC 5227, section 2.4; RFC 4862, section 5.4.5.
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address
 
+from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.external import here_too
 from plait.apps.gateway_routes import routed_in_mac
 from plait.apps.resolve import watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import to_agent
-from plait.flows.address_numbers import ipv4_number, mac_number, prefix_match
+from plait.flows.address_numbers import ipv4_number, link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import (
     ADVERTISEMENT,
@@ -75,7 +76,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     uplink = None if network is None else lens.uplink(network)
     if network is None or uplink is None or not lens.takes_part(id):
         return
-    yield from _out(network, uplink)
+    yield from _out(lens, network, uplink)
     yield from _in(lens, network, uplink)
 
 
@@ -91,7 +92,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     for answer in (ARP, ADVERTISEMENT):
         yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(endpoint.ofport)))
     for address in endpoint.ips:
-        if ":" not in address:
+        if ":" not in address and not endpoint.is_bare_metal:
             yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
@@ -116,7 +117,9 @@ def interface(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.L2, 60, routed, apply(set_field("eth_src", own), output(uplink)))
     routed_in = match(**of_network, eth_src=routed_in_mac(lens.here_is(), network))
     yield flow(Table.L2, 60, routed_in, apply(output(uplink)))
-    yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **request_for(interface.address)), b"")
+    link_local = str(IPv6Address(link_local_number(mac_number(interface.mac))))
+    for address in (interface.address, link_local) if interface.version == 6 else (interface.address,):
+        yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **request_for(address)), b"")
 
 
 def to_all(lens: Lens, network: Network) -> bytes:
@@ -124,12 +127,17 @@ def to_all(lens: Lens, network: Network) -> bytes:
     return b"".join(map(output, lens.ofports_on(network.id)))
 
 
-def _out(network: Network, uplink: int) -> Iterator[Flow]:
+def _out(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     of_network, out = NETWORK.is_(network.vni), output(uplink)
     for question in (ARP, ANY_SOLICITATION):
         yield flow(Table.RESOLVE, 56, match(**of_network, **question), apply(out))
     solicitation = match(**of_network, **ROUTER_SOLICITATION)
-    yield flow(Table.RESOLVE, 61, solicitation, apply(out))
+    advertised = {each.id for each in lens.subnets(network.id) if each.ipv6_mode is not Ipv6Mode.OFF}
+    has_router = any(
+        each.version == 6 and each.subnet in advertised for each in lens.interfaces_on(network.id)
+    )
+    asked = punt(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES) if has_router else b""
+    yield flow(Table.RESOLVE, 61, solicitation, apply(asked, out))
     for report in MEMBERSHIP_REPORTS:
         noted = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET), out)
         yield flow(Table.RESOLVE, 61, match(**of_network, **report), noted)

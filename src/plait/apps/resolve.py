@@ -41,8 +41,8 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or (endpoint.host is not None and lens.host(endpoint.host) is None):
         return
     here = endpoint.ofport is not None
-    if network.physical is not None and not here:
-        return  # Its own host answers, on the wire.
+    if network.physical is not None and (not here or endpoint.is_bare_metal):
+        return  # Its own host answers on the wire, or the machine itself.
     macs: set[int] = set()
     known: set[int] = set()
     for address in endpoint.ips:

@@ -134,6 +134,12 @@ class PortFields:
         ),
         stored="has_unknown_addresses",
     )
+    bare_metal: bool = option(
+        False,
+        "Whether its machine is on the physical network itself.",
+        Flag("--bare-metal/--no-bare-metal", "Let the host serve a machine on the physical network."),
+        stored="is_bare_metal",
+    )
     address_pairs: tuple[str, ...] = option(
         (),
         "PREFIX[,MAC] that it may send from, too.",
@@ -224,6 +230,7 @@ class PortRow(TypedDict):
     sequence: int
     port_security: bool
     unknown_addresses: bool
+    bare_metal: bool
     enabled: bool
     multicast: list[str]
     groups: list[str]

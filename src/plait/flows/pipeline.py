@@ -222,8 +222,8 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.CLASSIFY,
         "which network is it in, and did it come from an endpoint or from another host?",
-        "in_port vlan_vid tun_id eth_dst arp_op arp_tpa icmpv6_type icmpv6_code nw_ttl nd_target"
-        f" {_IP_FIELDS}",
+        "in_port vlan_vid tun_id eth_src eth_dst arp_op arp_tpa icmpv6_type icmpv6_code nw_ttl nd_target"
+        f" ipv6_dst udp_src udp_dst {_IP_FIELDS}",
         (
             *(Table.PEERS, Table.HOST, Table.PORT_SECURITY, Table.ROUTE, Table.EXIT, Table.ENTER, Table.L2),
             *(Table.DIRECT_FROM, Table.ANSWER, Table.MIRROR),

@@ -142,3 +142,8 @@ def is_routable_group(address: str) -> bool:
     """
     packed = ipaddress.ip_address(address).packed
     return packed[1] & 0x0F > _LINK_SCOPE if len(packed) == 16 else packed[:3] != _GROUPS_OF_LINK
+
+
+def dhcp_server_mac(network: str) -> str:
+    """Return the MAC of a host's answers in a network that come from no router."""
+    return mac_of(f"services of {network}")

@@ -448,6 +448,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     service of a swarm, or else the container's own name. `labelled`: the ids of the groups that the
     container's labels and network ask for. `pod`: NAMESPACE/NAME/UID of the port's pod in Kubernetes, whose
     controller sets the groups and then enables the port. `has_unknown_addresses`: see `flooding.py`.
+    `is_bare_metal`: its machine is on the wire, and `host` serves it (`apps/bare_metal.py`).
     """
 
     kind: ClassVar[str] = "port"
@@ -480,6 +481,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     labelled: tuple[str, ...] = ()
     pod: str | None = None
     has_unknown_addresses: bool = False
+    is_bare_metal: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -496,11 +498,23 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         if (self.parent is None) != (self.vlan is None):
             raise Invalid("a subport needs a parent and a VLAN tag: name both, or neither")
         checks.in_range(self.vlan, 1, MAX_VLAN, "VLAN tag")
+        if self.is_bare_metal and (
+            self.device or self.parent or self.has_unknown_addresses or self.multicast
+        ):
+            raise Invalid(
+                f"bare-metal port {self.name!r} is on the physical network itself: "
+                "leave out its device, parent, multicast groups and unknown addresses"
+            )
 
     @property
     def needs_schema(self) -> int:
-        """An agent that does not know `has_unknown_addresses` would drop the frames for them."""
-        return 5 if self.has_unknown_addresses else 1
+        """An agent that does not know `has_unknown_addresses` or `is_bare_metal` would drop such frames."""
+        return 5 if self.has_unknown_addresses or self.is_bare_metal else 1
+
+    @property
+    def has_patch_ports(self) -> bool:
+        """Whether its agent plugs in a pair of patch ports in place of a device (`flows/trunk.py`)."""
+        return self.parent is not None or self.is_bare_metal
 
     @property
     def annexes(self) -> list[str]:

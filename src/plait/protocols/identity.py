@@ -1,6 +1,6 @@
 """Addresses of a host's answers in a network: the same on every host, so that ports may move meanwhile."""
 
-from plait.model.addresses import mac_of
+from plait.model.addresses import dhcp_server_mac
 from plait.wire.dhcpv6 import link_layer_duid
 
 FALLBACK_SERVER = bytes((169, 254, 0, 67))
@@ -8,8 +8,8 @@ FALLBACK_SERVER = bytes((169, 254, 0, 67))
 
 
 def service_mac(network: str) -> bytes:
-    """Return the MAC of answers in a network that come from no router."""
-    return bytes.fromhex(mac_of(f"services of {network}").replace(":", ""))
+    """Return `dhcp_server_mac` as bytes."""
+    return bytes.fromhex(dhcp_server_mac(network).replace(":", ""))
 
 
 def link_local(mac: bytes) -> bytes:

@@ -61,6 +61,7 @@ port create a --network web --host h1 --device eth1 --group web --address-pair 1
 port set a --multicast 239.1.1.1 --hostname box --alias www --option 66=text:boot
 port create b --network web --parent a --vlan 5 --no-port-security --disabled
 port create bare --network web --no-address
+port create metal --network out --bare-metal
 port create switch --network web --no-port-security --unknown-addresses
 subnet create 10.8.0.0/24 --network vault --gateway-port
 metadata set a --user-data {folder}/data --ssh-key {folder}/key --instance i-1 --tenant t-1

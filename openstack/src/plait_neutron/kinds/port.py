@@ -30,7 +30,7 @@ from plait.model.entities import FixedAddress, Network, Port, PortState, Subnet
 from plait.model.policy import CLOSED, PERSONAL, Group
 from plait.store.reads import read_all
 from plait_neutron import sync
-from plait_neutron.kinds import claims, logs, subports
+from plait_neutron.kinds import bare_metal, claims, logs, subports
 from plait_neutron.kinds.dhcp_options import known_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
@@ -83,6 +83,8 @@ class PortKind(LimitedKind[PluggedPort]):
             versions[id] = versions.get(id), taken
         for id, group in logs.groups_of_ports(context).items():
             versions[id] = versions.get(id), group
+        for id, host in bare_metal.hosts_of(context).items():
+            versions[id] = versions.get(id), host
         for id, parent, vlan in subports.read(context):
             versions[id] = versions.get(id), versions.get(parent), vlan
         return versions
@@ -90,13 +92,17 @@ class PortKind(LimitedKind[PluggedPort]):
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
         """Return ports, each with its `log_group` and the pairs that other owners have `taken`.
 
-        A subport has its `parent`, and the `vlan` that identifies it on the trunk.
+        A subport has its `parent`, and the `vlan` that identifies it on the trunk. A bare-metal port has
+        the host that it is `served_by`.
         """
         logged = logs.groups_of_ports(context, ids)
         rows = {row["id"]: {**row, "log_group": logged.get(row["id"])} for row in super().read(context, ids)}
         with_pairs = [id for id, row in rows.items() if row.get("allowed_address_pairs")]
         for id, taken in claims.taken(context, with_pairs).items() if with_pairs else ():
             rows[id]["taken"] = dict(taken)
+        served = [id for id, row in rows.items() if row[portbindings.VNIC_TYPE] in bare_metal.VNIC_TYPES]
+        for id, host in bare_metal.hosts_of(context, served).items() if served else ():
+            rows[id]["served_by"] = host
         places = {id: (parent, vlan) for id, parent, vlan in subports.read(context, ids)}
         parents = {row["id"]: row for row in super().read(context, {parent for parent, _ in places.values()})}
         for id, (parent, vlan) in places.items():
@@ -105,9 +111,11 @@ class PortKind(LimitedKind[PluggedPort]):
         return rows.values()
 
     def wanted(self, row: Row) -> PluggedPort | None:
-        return port_of(row) if _is_bound(row.get("parent", row)) else None
+        return port_of(row) if row.get("served_by") or _is_bound(row.get("parent", row)) else None
 
     def left_out(self, row: Row) -> Iterable[str]:
+        if row.get("served_by", "") is None:
+            yield "it gets no DHCP, metadata or router, because no live host has an uplink to its network"
         for value, owner in row.get("taken", {}).items() if self.wanted(row) is not None else ():
             yield f"the address pair with {value} is left out, because that belongs to {owner}: remove it"
 
@@ -163,7 +171,7 @@ class PortKind(LimitedKind[PluggedPort]):
             raise  # `settle` creates the other missing objects, and retries.
 
     async def change(self, plait: Intent, id: str, before: PluggedPort, after: PluggedPort) -> None:
-        if before.network != after.network:
+        if (before.network, before.is_bare_metal) != (after.network, after.is_bare_metal):
             await self.remove(plait, id)  # `settle` creates it again.
             return
         parts = Parts()
@@ -200,9 +208,12 @@ class PortKind(LimitedKind[PluggedPort]):
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
         """Write the status of ports to Neutron: ACTIVE once their packets flow.
 
-        ML2 sets it to DOWN at every binding, while Plait's agent reports a port once.
+        ML2 sets it to DOWN at every binding, while Plait's agent reports a port once. The status of a
+        bare-metal port is left to the driver that binds it.
         """
-        bound = {id: row for id, row in rows.items() if self.wanted(row) is not None}
+        bound = {
+            id: row for id, row in rows.items() if "served_by" not in row and self.wanted(row) is not None
+        }
         up = await _up(plait, await named(plait, Port, bound.keys()))
         changed: dict[str, dict[str, str]] = {}
         for id, row in bound.items():
@@ -217,14 +228,14 @@ class PortKind(LimitedKind[PluggedPort]):
         ports = await plait.ports.list()
         up = await _up(plait, ports)
         statuses = await neutron.call(_statuses)
-        known = [port.name for port in ports if port.name in statuses]
+        known = [port.name for port in ports if port.name in statuses and not port.is_bare_metal]
         return [id for id in known if statuses[id] != _status(is_up=id in up)]
 
 
 def port_of(row: Row) -> PluggedPort:
     """Return a port as Plait has it once it is plugged in. Raises Invalid."""
     is_secured = row.get("port_security_enabled", True)
-    parent = row.get("parent")
+    parent, served_by = row.get("parent"), row.get("served_by")
     asked = [claims.pair_of(each) for each in row.get("allowed_address_pairs") or ()]
     pairs = (each for each in asked if {each.address, each.mac}.isdisjoint(row.get("taken", ())))
     is_machine = row["device_owner"].startswith(_MACHINES) and is_uuid_like(row["device_id"])
@@ -243,15 +254,17 @@ def port_of(row: Row) -> PluggedPort:
             for each in row["fixed_ips"]
             if is_routable(each["ip_address"])
         ),
-        host=row[portbindings.HOST_ID] or None if parent is None else None,
-        device=_device(row) if parent is None else None,
+        host=served_by or row[portbindings.HOST_ID] or None if parent is None else None,
+        device=_device(row) if parent is None and served_by is None else None,
+        is_bare_metal=served_by is not None,
         parent=None if parent is None else parent["id"],
         vlan=row.get("vlan"),
         security=is_secured,
         groups=tuple(sorted(groups)) if is_secured else (),
         address_pairs=canonical_pairs(pairs, row["mac_address"]) if is_secured else (),
         # As with ML2/OVN, where such ports answer ARP and ND themselves.
-        has_unknown_addresses=not is_secured or any(each.address is None for each in asked),
+        has_unknown_addresses=not served_by
+        and (not is_secured or any(each.address is None for each in asked)),
         hostname=_hostname(row),
         dhcp_options=known_options(row.get("extra_dhcp_opts") or ()),
         qos=row.get("limits"),
@@ -349,6 +362,8 @@ def _is_bound(row: Row) -> bool:
     """Whether Plait plugs the port in."""
     is_neutrons_own = row["device_owner"].startswith(constants.DEVICE_OWNER_NETWORK_PREFIX)
     if is_neutrons_own or not row.get(portbindings.HOST_ID):
+        return False
+    if row[portbindings.VNIC_TYPE] in bare_metal.VNIC_TYPES:
         return False
     if row[portbindings.VIF_TYPE] == portbindings.VIF_TYPE_UNBOUND:
         # ML2 binds a port anew whenever its binding's profile changes, and shows it as unbound for a moment:

@@ -15,7 +15,7 @@ from neutron_lib.plugins.ml2 import api
 from oslo_config import cfg
 
 from plait_neutron import config, sync
-from plait_neutron.kinds import claims
+from plait_neutron.kinds import bare_metal, claims
 from plait_neutron.kinds.address_group import AddressGroupKind
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.network import NOT_ROUTED, TUNNELS, NetworkKind
@@ -42,6 +42,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
             sync.register(kind)
         sync.register_duty(follow_port_statuses)
         sync.register_duty(report_hosts)
+        sync.register_duty(bare_metal.follow_hosts)
         # They register themselves when their plugin is loaded.
         self._services = PlaitQosDriver(), PlaitTrunkDriver(), PlaitLoggingDriver()
         registry.subscribe(self._start, resources.PROCESS, events.AFTER_INIT)

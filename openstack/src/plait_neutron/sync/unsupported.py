@@ -22,7 +22,7 @@ from neutron_lib.db import api as db_api
 
 from plait.model.checks import Invalid
 from plait_neutron import sync
-from plait_neutron.kinds import claims
+from plait_neutron.kinds import bare_metal, claims
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.port import DRIVER
 
@@ -87,9 +87,10 @@ def _ports(session: Any) -> Iterator[str]:
     bound = session.query(binding.port_id, binding.vnic_type, binding.vif_type, binding.vif_details)
     is_machine = ~port.device_owner.startswith(constants.DEVICE_OWNER_NETWORK_PREFIX)
     for id, vnic_type, vif_type, details in bound.join(port).filter(binding.host != "", is_machine):
-        if vnic_type != portbindings.VNIC_NORMAL:
-            yield f"port {id}: Plait has no DHCP, metadata or router for a port of type {vnic_type}"
-        elif vif_type not in _PLUGGED or json.loads(details or "{}").get(portbindings.OVS_HYBRID_PLUG):
+        if vnic_type in bare_metal.VNIC_TYPES and vif_type != portbindings.VIF_TYPE_OVS:
+            continue  # With that type it is offloaded to the switch, and not on the wire.
+        is_hybrid = json.loads(details or "{}").get(portbindings.OVS_HYBRID_PLUG)
+        if vnic_type != portbindings.VNIC_NORMAL or vif_type not in _PLUGGED or is_hybrid:
             yield f"port {id}: Plait can't take over its device of type {vif_type}: replug it as a plain tap"
     for (id,) in session.query(port.id).filter(port.name.startswith("ovn-lb-vip-")):
         yield f"port {id}: its load balancer ends with OVN: recreate it with another provider"

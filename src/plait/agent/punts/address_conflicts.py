@@ -218,7 +218,7 @@ def _of_endpoint(lens: Lens, id: str) -> _Addresses:
     """Yield the port's own addresses. Those of its address pairs pass between machines on purpose."""
     endpoint = lens.endpoint(id)
     port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
-    if endpoint is not None and port is not None:
+    if endpoint is not None and port is not None and not port.is_bare_metal:
         yield from ((port.network, each, endpoint.mac_of(each)) for each in port.ips)
 
 

@@ -171,7 +171,7 @@ def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
     if endpoint is None or endpoint.ofport is None:
         return
     network = lens.network(endpoint.network)
-    if network is not None and lens.uplink(network) is not None:
+    if network is not None and lens.uplink(network) is not None and not endpoint.is_bare_metal:
         yield from (AddressBinding(network.id, each, endpoint.mac_of(each)) for each in endpoint.ips)
     for interface, _, gateway in gateways_on(lens, endpoint.network):
         is_routed = interface.version == 6 and gateway.is_routed(interface.prefix)

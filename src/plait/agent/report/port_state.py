@@ -71,7 +71,7 @@ class PortEvaluator:
         if view.get(Attachment, id) is None:
             if reason is not None:
                 return self._not_up(port, PortState.ERROR, reason)
-            if port.device is not None or port.parent is not None:
+            if port.device is not None or port.has_patch_ports:
                 # The device was plugged in a moment ago: the switch will report its number or a problem.
                 return None
             wanted = id if port.name == id else f"{id} or {port.name}"

@@ -439,7 +439,7 @@ class SwitchDatabase(Part):
         """An own port that names a device, whose MTU waits until the network is known; or a subport."""
         view = self._engine.view
         port = view.get(Port, id)
-        if port is not None and port.parent is not None:
+        if port is not None and port.has_patch_ports:
             return PlugRequest(id, subport_device(id), is_subport=True)
         if port is None or port.device is None:
             return None

@@ -117,7 +117,7 @@ def _to_port(
         return
     copy = NETWORK.is_(of.vni)
     # The switch can't cut what goes to a patch port, which a subport is.
-    out = output(ofport) if port.parent else _output(lens, ofport, lens.mtu_bytes(network))
+    out = output(ofport) if port.has_patch_ports else _output(lens, ofport, lens.mtu_bytes(network))
     yield flow(Table.MIRROR, 100, match(**copy), apply(out))
     yield flow(Table.MIRROR, 110, match(**copy, eth_dst=mac_number(target.mac)), b"")
     arrived = instructions(apply(NETWORK.set(of.vni), FROM_TUNNEL.set(1)), goto(Table.MIRROR))

@@ -55,6 +55,11 @@ async def check_port(store: Store, view: NetworkView, port: Port) -> list[Compar
     Reads nothing for a port without address pairs. The network's record has to be compared besides, and
     written if the pairs change.
     """
+    if port.is_bare_metal and view.network.physical is None:
+        raise Invalid(
+            f"bare-metal port {port.name!r} can't be in network {view.network.name!r}, which is in tunnels: "
+            "choose a physical network"
+        )
     for fixed in port.addresses if view.pairs else ():
         what = f"address {fixed.address}"
         await refuse_covered(store, view, checks.ip(fixed.address), what, but_for=port.id)

@@ -36,6 +36,7 @@ class PortSettings(TypedDict, total=False):
     addresses: tuple[str, ...]
     security: bool
     has_unknown_addresses: bool
+    is_bare_metal: bool
     multicast: tuple[str, ...]
     groups: tuple[str, ...]
     address_pairs: tuple[AddressPair, ...]
@@ -75,6 +76,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     mac: str | None = None
     security: bool = True
     has_unknown_addresses: bool = False
+    is_bare_metal: bool = False
     multicast: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
     address_pairs: tuple[AddressPair, ...] = ()
@@ -161,6 +163,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "device": None,
     "security": None,
     "has_unknown_addresses": None,
+    "is_bare_metal": None,
     "multicast": _check_multicast,
     "hostname": spelling.domain,
     "dhcp_options": _check_options,

@@ -168,6 +168,7 @@ class Ports(NamedObjects[Port]):
                 refuse_own_place(settings, f"port {before.name!r}", host=before.host)
             is_found_otherwise = names_of_port(after) != names_of_port(before)
             has_other_ends = after.mac != before.mac or after.address_pairs != before.address_pairs
+            has_other_ends |= after.is_bare_metal != before.is_bare_metal
             if addresses is not None or has_other_ends or is_found_otherwise:
                 view = await load(self.store, self.project, before.network)
                 if is_found_otherwise:

@@ -60,6 +60,8 @@ async def find_parent(store: Store, project: str, ref: str) -> Parent:
     if parent.parent is not None:
         above = await names.describe_port(store, parent.parent.encode())
         raise Invalid(f"port {parent.name!r} is a subport itself: choose its parent, {above}")
+    if parent.is_bare_metal:
+        raise Invalid(f"port {parent.name!r} has no device: create a bare-metal port in each of its VLANs")
     uses = await uses_of(store, parent.id)
     at = KeyAt(keys.port(parent.network, parent.id), revision)
     return Parent(parent, uses.subports, (at,))

@@ -388,10 +388,12 @@ class ResolvedEndpoint(msgspec.Struct, frozen=True, gc=False):
     learned: tuple[str, ...] = ()
     macs: tuple[tuple[str, str], ...] = ()
     direct_number: int = 0
+    is_bare_metal: bool = False
 
     @property
     def policy(self) -> str:
-        return ",".join(self.groups) if self.ofport is not None and self.security else ""
+        is_filtered = self.ofport is not None and self.security and not self.is_bare_metal
+        return ",".join(self.groups) if is_filtered else ""
 
     def mac_of(self, address: str) -> str:
         """The MAC at which one of its addresses is reached."""

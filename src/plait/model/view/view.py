@@ -421,6 +421,7 @@ class View:
                 if each not in port.ips and (mac := macs[_as_prefix(each)]) != port.mac
             ),
             direct_number=0 if direct is None else direct.number,
+            is_bare_metal=port.is_bare_metal,
         )
 
     def holder(self, network: str, address: str) -> ResolvedEndpoint | None:

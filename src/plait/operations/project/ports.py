@@ -33,7 +33,8 @@ from plait.operations.results import Columns, Details, Result, detailed, named
 
 NUMBER = "{n}"
 _SHARED_FLAGS = (
-    "title multicast port-security unknown-addresses enabled parent vlan group address-pair hostname alias"
+    "title multicast port-security unknown-addresses bare-metal enabled parent vlan group address-pair"
+    " hostname alias"
 )
 LIST = ListOf(
     PortRow,
