@@ -1,7 +1,6 @@
 """Routers in Plait have what Neutron's API shows of them."""
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from typing import Any, ClassVar
 from unittest.mock import patch
@@ -29,6 +28,7 @@ from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.settler import Settler
 from tests.l3.followed import Told
 from tests.unit.neutron_case import Cloud, WithPlait, with_settler
+from tests.unit.test_histories import Inline
 
 
 class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
@@ -152,34 +152,21 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
         with_settler(self.hosts, work)
 
     @pytest.mark.slow
-    def test_actions_for_several_gateways_are_refused_with_the_reason(self) -> None:
-        body = {"external_gateways": [{"network_id": self.outside}]}
-        for verb in ("add", "update", "remove"):
-            action = f"{verb}_external_gateways"
-            request = self.new_action_request("routers", body, self.router, action, as_admin=True)
-            answer = request.get_response(self.api)
-            assert (answer.status_int, "has one external gateway" in answer.text) == (400, True)
-            # Inside of "router", Neutron itself refuses the attribute.
-            request = self.new_action_request("routers", {"router": body}, self.router, action, as_admin=True)
-            answer = request.get_response(self.api)
-            assert (answer.status_int, "external_gateways" in answer.text) == (400, True), answer.text
-
-    @pytest.mark.slow
     def test_routers_that_lead_out_are_settled_when_an_agent_is_disabled_or_enabled(self) -> None:
         assert sync.worker.duties["follow_uplinks"] is follow_uplinks
         told = Told()
 
         async def run() -> None:
-            with ThreadPoolExecutor(1) as executor:
-                following = asyncio.create_task(follow_uplinks(Intent(MemoryStore()), Neutron(executor)))
-                async with asyncio.timeout(60):
-                    for is_enabled in cycle((False, True)):
-                        self._enable("host1", is_enabled=is_enabled)
-                        await asyncio.sleep(0.2)  # what came before its first look is no change
-                        if told.refs:
-                            break
-                following.cancel()
-                await asyncio.wait([following])
+            # A second thread would share the one connection to SQLite.
+            following = asyncio.create_task(follow_uplinks(Intent(MemoryStore()), Neutron(Inline())))
+            async with asyncio.timeout(60):
+                for is_enabled in cycle((False, True)):
+                    self._enable("host1", is_enabled=is_enabled)
+                    await asyncio.sleep(0.2)  # what came before its first look is no change
+                    if told.refs:
+                        break
+            following.cancel()
+            await asyncio.wait([following])
 
         with patch.object(gateway_hosts, "LOOK_AGAIN_S", 0.05), patch.object(sync, "worker", told):
             asyncio.run(run())

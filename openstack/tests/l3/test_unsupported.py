@@ -5,6 +5,7 @@ import sqlalchemy
 from neutron.db import models_v2
 from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
 from neutron.db.models.l3 import RouterPort
+from neutron.db.models.l3_attrs import RouterExtraAttributes
 from neutron.db.qos.models import QosMinimumBandwidthRule
 from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
 from neutron_lib.context import get_admin_context
@@ -50,6 +51,7 @@ class TestUnsupported(Followed):
             session.query(PortBindingLevel).filter_by(port_id=parent).update({"driver": "ovn"})
             session.add(ExtraDhcpOpt(port_id=booting, opt_name="odd", opt_value="1", ip_version=4))
             session.add(RouterPort(router_id=router, port_id=balancer, port_type="network:router_gateway"))
+            session.query(RouterExtraAttributes).update({"enable_default_route_ecmp": True})
             session.add(QosMinimumBandwidthRule(qos_policy_id=policy, min_kbps=1000, direction="egress"))
             session.execute(sqlalchemy.text("CREATE TABLE bgpvpns AS SELECT 1 AS id"))
         named = [line.partition(":")[0] for line in unsupported(admin)]

@@ -106,9 +106,3 @@ def test_a_second_router_and_a_machines_prefix_keep_their_egress_while_gateway_h
     cloud.neutron.check()
     for router in cloud.api.routers():
         cloud.api.update_router(router, routes=[])
-
-
-def test_a_second_gateway_is_refused_with_the_reason(cloud: Cloud) -> None:
-    router = cloud.api.create_router(name="edge").id
-    answer = cloud.api.put(f"/routers/{router}/add_external_gateways", json={"external_gateways": []})
-    assert (answer.status_code, "has one external gateway" in answer.text) == (400, True)

@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 import pytest
 
 from plait.intent import Intent, audit
-from plait.intent.routing.router_checks import read_router
+from plait.intent.lookup.router_checks import read_router
 from plait.model.routers import Peering
 from plait.model.topology import Topology
 from plait.store import keys

@@ -20,6 +20,7 @@ from plait.model.qos import Qos
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.l3 import load_balancers
+from plait_neutron.l3.indirect import indirect, is_served
 from plait_neutron.l3.leading_in import LeadsIn
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
@@ -47,6 +48,7 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
     bound = "fip_id"
     to = "fixed_port_id"
     at = "fixed_ip_address"
+    depends_on = ("port", "router")
 
     def policies(self, context: Context, ids: Collection[str] | None = None) -> dict[str, str]:
         """Return also the policy of the external network, for addresses without one of their own."""
@@ -59,16 +61,23 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         return inherited | super().policies(context, ids)
 
     def versions(self, context: Context) -> dict[str, Hashable]:
-        """Return versions with the MAC."""
-        macs = _macs(context)
-        return {id: (each, macs.get(id)) for id, each in super().versions(context).items()}
+        """Return versions with the MAC. An indirect one has a new version each time, as routers have."""
+        macs, fresh = _macs(context), {id: object() for id in indirect(context)}
+        return {id: (each, macs.get(id), fresh.get(id)) for id, each in super().versions(context).items()}
+
+    def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
+        return indirect(context) if kind == "router" else super().depending(context, kind, rows)
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return floating IPs, each with its MAC and the ports that may have its address (`leads_to`)."""
+        """Return floating IPs, each with its MAC, the ports that may have its address (`leads_to`), and
+        whether its router's gateway serves that address (`is_served`)."""
         rows = list(super().read(context, ids))
         macs = _macs(context, ids)
         # One without a MAC is being deleted.
         living = [{**row, "mac_address": macs[row["id"]]} for row in rows if row["id"] in macs]
+        subnets = indirect(context, ids)
+        for row in living:
+            row["is_served"] = row["id"] not in subnets or is_served(context, row, subnets[row["id"]])
         return self.with_holders(context, living)
 
     def wanted(self, row: Row) -> FloatingSpec:
@@ -78,10 +87,19 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
             row["mac_address"],
             limits=row.get("limits"),
         )
+        if not row["is_served"]:
+            return reserved
         port = self.holder(row)
         if port is None and row["port_id"] is not None:
             return reserved._replace(kept_for=f"{row['port_id']}/{row[self.at]}")
         return reserved if port is None else reserved._replace(port=port, inside=row[self.at])
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        if not row["is_served"]:
+            yield (
+                f"its association is left out, because router {row['router_id']} does not serve "
+                f"{row[self.at]}: add routes between the routers in both directions"
+            )
 
     def needs(self, row: Row) -> Iterable[Ref]:
         yield Ref("network", row["floating_network_id"])

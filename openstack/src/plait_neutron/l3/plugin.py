@@ -1,17 +1,18 @@
 """The service plugin of routers, loaded as `plait-router` in `service_plugins`."""
 
 from collections.abc import Collection, Sequence
-from typing import Any, NoReturn
+from importlib.util import find_spec
+from typing import Any
 
 from neutron.api.rpc.agentnotifiers.utils import RPCNotifierHandler
 from neutron.db import (
     dns_db,
     extraroute_db,
     l3_db,
+    l3_extra_gws_db,
     l3_fip_pools_db,
     l3_fip_port_details,
     l3_fip_qos,
-    l3_gwmode_db,
 )
 from neutron.db.availability_zone import router as router_zones
 from neutron.db.models import l3 as models
@@ -26,6 +27,7 @@ from neutron_lib.api.definitions import (
     floatingip_pools,
     l3,
     l3_ext_gw_mode,
+    l3_ext_gw_multihoming,
     l3_ext_ha_mode,
     qos_fip,
     router_availability_zone,
@@ -33,7 +35,8 @@ from neutron_lib.api.definitions import (
 )
 from neutron_lib.api.validators.availability_zone import convert_az_string_to_list
 from neutron_lib.callbacks import events, registry, resources
-from neutron_lib.context import Context
+from neutron_lib.context import Context, get_admin_context
+from neutron_lib.db import api as db_api
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 from neutron_lib.services import base
@@ -46,6 +49,7 @@ from plait_neutron import sync
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
 from plait_neutron.l3.floating import FloatingKind
+from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
 from plait_neutron.l3.gateway_hosts import follow_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
 from plait_neutron.l3.router import RouterKind, router_hops, routes
@@ -64,7 +68,11 @@ _EXTENSIONS = [
     router_availability_zone.ALIAS,
     dvr.ALIAS,
     l3_ext_ha_mode.ALIAS,
+    l3_ext_gw_multihoming.ALIAS,
 ]
+
+if find_spec("neutron.extensions.floatingip_router_writable"):  # Older releases of Neutron lack it.
+    _EXTENSIONS.append("floating-ip-router-writable")
 
 _ALWAYS = {dvr.DISTRIBUTED: "distributed", l3_ext_ha_mode.HA_INFO: "highly available"}
 """The properties of each router, by their attributes in the API."""
@@ -77,7 +85,7 @@ class PlaitRouterPlugin(
     base.ServicePluginBase,
     l3_db.L3NotifierMixin,
     extraroute_db.ExtraRoute_dbonly_mixin,
-    l3_gwmode_db.L3_NAT_dbonly_mixin,
+    l3_extra_gws_db.ExtraGatewaysDbOnlyMixin,
     l3_fip_port_details.Fip_port_details_db_mixin,
     l3_fip_pools_db.FloatingIPPoolsMixin,
     l3_fip_qos.FloatingQoSDbMixin,
@@ -90,6 +98,7 @@ class PlaitRouterPlugin(
     def __init__(self) -> None:
         super().__init__()
         sync.register(RouterKind())
+        sync.register(GatewayKind())
         sync.register(FloatingKind())
         sync.register_duty(follow_uplinks)
         sync.register_duty(follow_load_balancers)
@@ -120,12 +129,6 @@ class PlaitRouterPlugin(
         updated: dict[str, Any] = super().update_router(context, id, router)
         return updated
 
-    def add_external_gateways(self, context: Context, router_id: str, body: Row | None = None) -> NoReturn:
-        """Refuse. Neutron offers these three actions even if no plugin has their extension."""
-        raise sync.Impossible(reason="a router has one external gateway: set its 'external_gateway_info'")
-
-    update_external_gateways = remove_external_gateways = add_external_gateways
-
     def _update_extra_routes(self, context: Context, router: models.Router, wanted: list[Row]) -> Any:
         """Refuse a new route that Plait can't follow. Removing routes is always possible."""
         (row,) = RouterKind().read(context.elevated(), [router.id])
@@ -137,6 +140,12 @@ class PlaitRouterPlugin(
                 if to not in known:
                     raise sync.Impossible(reason=f"the route to {to[0]} by {to[1]} is not possible: {why}")
         return added, removed
+
+    def _replace_compat_gw_port(self, context: Context, router: models.Router, port: str) -> None:
+        """Make a further gateway the first. Neutron changes only `router`, which is in no session."""
+        with db_api.CONTEXT_WRITER.using(context):
+            self._get_router(context, router.id).gw_port_id = port
+        super()._replace_compat_gw_port(context, router, port)
 
     def _make_router_dict(self, *arguments: Any, **options: Any) -> dict[str, Any]:
         """Return a router as distributed and highly available, whatever an earlier driver has stored."""
@@ -179,8 +188,10 @@ class PlaitRouterPlugin(
         ):
             raise sync.Impossible(reason=f"the network has {MAX_BESIDE + 1} routers: use another network")
         # Neutron compares only with the external subnets that the router has an address of.
-        out = self.get_router(admin, payload.resource_id)["external_gateway_info"]
-        for outside in core.get_subnets(admin, {"network_id": [out["network_id"]]}) if out else ():
+        out = [
+            each["network_id"] for each in self.get_router(admin, payload.resource_id)["external_gateways"]
+        ]
+        for outside in core.get_subnets(admin, {"network_id": out}) if out else ():
             for each in subnets:
                 if span(each["cidr"]).overlaps(span(outside["cidr"])):
                     problem = f"subnet {each['cidr']} overlaps {outside['cidr']} of the external network"
@@ -193,6 +204,16 @@ class PlaitRouterPlugin(
     @registry.receives(resources.ROUTER_GATEWAY, _CHANGES)
     def _router_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
         sync.changed("router", payload.resource_id)
+        # A further gateway may have become the first.
+        sync.changed(GatewayKind.name, *gateway_ports_of(get_admin_context(), payload.resource_id))
+
+    @registry.receives(resources.PORT, _CHANGES)
+    def _gateway_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
+        """Further gateways have no events of their own."""
+        port = payload.latest_state
+        if port["device_owner"] == constants.DEVICE_OWNER_ROUTER_GW:
+            sync.changed(GatewayKind.name, port["id"])
+            sync.changed("router", port["device_id"])
 
     @registry.receives(resources.FLOATING_IP, _CHANGES)
     def _floating_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:

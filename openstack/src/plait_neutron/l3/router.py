@@ -1,4 +1,4 @@
-"""Routers, with their interfaces, routes and external gateway."""
+"""Routers, with their interfaces, routes and external gateway. Further gateways: `further_gateways.py`."""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import replace
@@ -13,7 +13,7 @@ from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
 
 from plait.intent import Intent
-from plait.intent.routing.router_checks import RouterState, read_router
+from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.model import checks
 from plait.model.entities import Network, Subnet
 from plait.model.external import V6Egress
@@ -22,6 +22,7 @@ from plait.model.topology import span
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.entities import changes, named, neutron_ids, title
 from plait_neutron.kinds.subnet import is_routable
+from plait_neutron.l3 import exits
 from plait_neutron.l3.gateway_hosts import gateway_hosts, read_uplinks
 from plait_neutron.l3.routes import Links, Routes, routes_of
 from plait_neutron.sync.kind import Kind, Ref, Row
@@ -59,13 +60,14 @@ class Gateway(NamedTuple):
 
 
 class RouterSpec(NamedTuple):
-    """All that Plait has of a router, with Neutron's ids."""
+    """All that Plait has of a router, with Neutron's ids. `peers` and routes name other routers."""
 
     title: str
     interfaces: frozenset[Interface] = frozenset()
     routes: frozenset[StaticRoute] = frozenset()
     gateway: Gateway | None = None
     enabled: bool = True
+    peers: frozenset[str] = frozenset()
 
 
 class RouterKind(Kind[RouterSpec]):
@@ -80,8 +82,8 @@ class RouterKind(Kind[RouterSpec]):
         return {id: object() for id in super().versions(context)}
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return routers, each with its `ports`, its `gateway_hosts`, the `subnets` of its ports' networks by
-        id, and the subnet and address of each next hop that is a router (`router_hops`)."""
+        """Return routers, each with its `ports`, its `gateway_hosts` by network, the `subnets` of its ports'
+        networks by id, and the subnet and address of each next hop that is a router (`router_hops`)."""
         routers = list(super().read(context, ids))
         ports = _ports(context, ids)
         core = directory.get_plugin()
@@ -90,7 +92,7 @@ class RouterKind(Kind[RouterSpec]):
         for subnet in core.get_subnets(context, filters={"network_id": list(networks)}) if networks else ():
             subnets.setdefault(subnet["network_id"], []).append(subnet)
         hops = router_hops(context, {route["nexthop"] for each in routers for route in each["routes"]})
-        outside = {out["network_id"] for each in routers if (out := each["external_gateway_info"])}
+        outside = {port["network_id"] for each in ports.values() for port in exits.gateway_ports(each)}
         physical = {
             each["id"]: [on["provider:physical_network"] for on in each.get("segments") or [each]]
             for each in (core.get_networks(context, filters={"id": list(outside)}) if outside else ())
@@ -98,11 +100,12 @@ class RouterKind(Kind[RouterSpec]):
         uplinks = read_uplinks(context) if outside else ()
         rows = []
         for router in routers:
-            out = router["external_gateway_info"]
-            there = physical.get(out["network_id"], ()) if out else ()
             zones = router.get("availability_zone_hints") or ()
-            hosts = gateway_hosts(router["id"], there, zones=zones, among=uplinks)
             own = ports[router["id"]]
+            hosts = {
+                id: gateway_hosts(router["id"], physical.get(id, ()), zones=zones, among=uplinks)
+                for id in (port["network_id"] for port in exits.gateway_ports(own))
+            }
             near = {each["id"]: each for port in own for each in subnets.get(port["network_id"], ())}
             rows.append(
                 {**router, "ports": own, "gateway_hosts": hosts, "subnets": near, "router_hops": hops}
@@ -113,9 +116,10 @@ class RouterKind(Kind[RouterSpec]):
         return RouterSpec(
             title=title(row),
             interfaces=frozenset(_interfaces(row)[0]),
-            routes=routes(row).followed,
-            gateway=_gateway(row),
+            routes=exits.own_routes(row, routes(row).followed),
+            gateway=gateway_of(row, row["gw_port_id"]),
             enabled=row["admin_state_up"],
+            peers=frozenset(exits.name_of(each["id"]) for each in exits.further_ports(row)),
         )
 
     def left_out(self, row: Row) -> Iterable[str]:
@@ -131,6 +135,7 @@ class RouterKind(Kind[RouterSpec]):
         for port in row["ports"]:
             yield Ref("network", port["network_id"])
             yield from (Ref("subnet", each["subnet_id"]) for each in port["fixed_ips"])
+        yield from (Ref(exits.KIND, each["id"]) for each in exits.further_ports(row))
 
     async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, RouterSpec]:
         routers = await plait.routers.list() if ids is None else await named(plait, Router, ids)
@@ -138,7 +143,8 @@ class RouterKind(Kind[RouterSpec]):
         subnets = await neutron_ids(plait, Subnet, (on.subnet for state in states for on in state.interfaces))
         gateways = (state.router.gateway for state in states)
         networks = await neutron_ids(plait, Network, (each.network for each in gateways if each is not None))
-        return {state.router.name: _spec(state, subnets, networks) for state in states}
+        peers = await neutron_ids(plait, Router, (id for state in states for id in state.asked))
+        return {state.router.name: _spec(state, subnets, networks, peers) for state in states}
 
     async def create(self, plait: Intent, specs: Mapping[str, RouterSpec]) -> None:
         """Create empty routers. `settle` adds their interfaces, routes and gateway in its next round."""
@@ -163,6 +169,9 @@ class RouterKind(Kind[RouterSpec]):
         for route in before.routes - kept:
             with parts.one():
                 await static.remove(id, route.destination)
+        for peer in before.peers - after.peers:
+            with parts.one():
+                await plait.peerings.remove(id, peer)
         for interface in left:
             with parts.one():
                 await interfaces.remove(id, interface.subnet)
@@ -181,9 +190,12 @@ class RouterKind(Kind[RouterSpec]):
                     mac=out.mac,
                     may_change=True,
                 )
+        for peer in after.peers - before.peers:
+            with parts.one():
+                await plait.peerings.add(id, peer)
         for route in after.routes - kept:
             with parts.one():
-                await static.add(id, route.destination, next_hops=route.next_hops)
+                await static.add(id, route.destination, next_hops=route.next_hops, via=route.router)
         parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:
@@ -199,21 +211,18 @@ class RouterKind(Kind[RouterSpec]):
                     await neutron.call(_update_status, port["id"], constants.PORT_STATUS_ACTIVE)
 
 
-def _gateway(row: Row) -> Gateway | None:
-    """Return a router's external gateway. Its address is in use only if it has gateway hosts."""
-    if (out := row["external_gateway_info"]) is None:
+def gateway_of(row: Row, port_id: str | None) -> Gateway | None:
+    """Return the gateway at one of a router's ports. Its address is in use only if it has gateway hosts."""
+    port = next((each for each in exits.gateway_ports(row["ports"]) if each["id"] == port_id), None)
+    if port is None or (out := row["external_gateway_info"]) is None:
         return None
-    if not row["gateway_hosts"]:
-        return Gateway(out["network_id"])
-    port = next((each for each in row["ports"] if each["id"] == row["gw_port_id"]), None)
-    if port is None or not port["fixed_ips"]:
-        return Gateway(out["network_id"])
+    network = port["network_id"]
+    if not (hosts := row["gateway_hosts"][network]) or not port["fixed_ips"]:
+        return Gateway(network)
     # Plait uses one of each IP version.
     of_versions = {":" in each["ip_address"]: each["ip_address"] for each in reversed(port["fixed_ips"])}
     addresses = tuple(sorted(of_versions.values()))
-    return Gateway(
-        out["network_id"], row["gateway_hosts"], addresses, port["mac_address"], out["enable_snat"]
-    )
+    return Gateway(network, hosts, addresses, port["mac_address"], out["enable_snat"])
 
 
 def _ports(context: Context, routers: Collection[str]) -> dict[str, list[Row]]:
@@ -238,10 +247,9 @@ def router_hops(context: Context, hops: Collection[str]) -> frozenset[tuple[str,
 
 
 def _outside(row: Row) -> list[checks.IPNetwork]:
-    """Return the prefixes of a router's external network."""
-    network = (row["external_gateway_info"] or {}).get("network_id")
-    there = (each["cidr"] for each in row["subnets"].values() if each["network_id"] == network)
-    return [checks.prefix(each) for each in there if is_routable(each)]
+    """Return the prefixes of a router's external networks."""
+    ports = exits.gateway_ports(row["ports"])
+    return [checks.prefix(each) for port in ports for each in exits.prefixes(row, port["network_id"])]
 
 
 def _interfaces(row: Row) -> tuple[dict[Interface, checks.IPNetwork], list[Interface]]:
@@ -279,20 +287,31 @@ def routes(row: Row) -> Routes:
 
 
 def _spec(
-    state: RouterState, subnets: Mapping[str | None, str], networks: Mapping[str | None, str]
+    state: RouterState,
+    subnets: Mapping[str | None, str],
+    networks: Mapping[str | None, str],
+    peers: Mapping[str | None, str],
 ) -> RouterSpec:
     router, out = state.router, state.router.gateway
     interfaces = (
         Interface(subnets.get(each.subnet, each.subnet), each.address, each.mac) for each in state.interfaces
     )
     static = (
-        StaticRoute(each.destination, tuple(sorted(each.next_hops)), each.router) for each in router.routes
+        StaticRoute(each.destination, tuple(sorted(each.next_hops)), peers.get(each.router, each.router))
+        for each in router.routes
     )
     gateway = None
     if out is not None:
         addresses = tuple(sorted(each.address for each in out.addresses))
         gateway = Gateway(networks.get(out.network, out.network), out.hosts, addresses, out.mac, out.snat)
-    return RouterSpec(router.title, frozenset(interfaces), frozenset(static), gateway, router.enabled)
+    return RouterSpec(
+        router.title,
+        frozenset(interfaces),
+        frozenset(static),
+        gateway,
+        router.enabled,
+        frozenset(peers.get(id, id) for id in state.asked),
+    )
 
 
 def _update_status(context: Context, port: str, status: str) -> None:

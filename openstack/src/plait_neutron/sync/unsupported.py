@@ -12,6 +12,7 @@ import sqlalchemy
 from neutron.db import models_v2
 from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
 from neutron.db.models.l3 import Router, RouterPort
+from neutron.db.models.l3_attrs import RouterExtraAttributes
 from neutron.db.qos import models as qos
 from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
 from neutron.services.trunk.models import SubPort, Trunk
@@ -108,8 +109,10 @@ def _ports(session: Any) -> Iterator[str]:
 
 def _routers(session: Any) -> Iterator[str]:
     gateways = session.query(RouterPort.router_id).filter_by(port_type=constants.DEVICE_OWNER_ROUTER_GW)
-    for (id,) in gateways.group_by(RouterPort.router_id).having(sqlalchemy.func.count() > 1):
-        yield f"router {id}: Plait uses only its first external gateway"
+    gateways = gateways.join(RouterExtraAttributes, RouterExtraAttributes.router_id == RouterPort.router_id)
+    shares = RouterExtraAttributes.enable_default_route_ecmp | RouterExtraAttributes.enable_default_route_bfd
+    for (id,) in gateways.filter(shares).group_by(RouterPort.router_id).having(sqlalchemy.func.count() > 1):
+        yield f"router {id}: its default route uses only its first external gateway, without ECMP or BFD"
     for (id,) in session.query(qos.QosRouterGatewayIPPolicyBinding.router_id):
         yield f"router {id}: Plait does not enforce the QoS policy of its gateway"
     for (id,) in session.query(Router.id).filter(Router.flavor_id.is_not(None)):

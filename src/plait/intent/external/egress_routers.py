@@ -1,9 +1,10 @@
-"""Whether endpoints have egress to an external network, through a router on their subnet."""
+"""Whether endpoints have egress to an external network, through a router on their subnet or behind it."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from plait.intent.errors import IntentError
+from plait.intent.lookup.router_checks import PlannedRouters
 from plait.model.codec import decode
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.routers import Router, RouterInterface
@@ -26,6 +27,8 @@ class EgressRouters:
     interfaces: Sequence[RouterInterface]
     routers: Mapping[str, Router]
     items: Items
+    behind: Sequence[tuple[RouterInterface, str]] = ()
+    """The interfaces that the gateway of another router serves, each with that router."""
 
     def has(self, fixed: FixedAddress) -> bool:
         """Whether packets from this address reach the external network, and replies return."""
@@ -43,7 +46,8 @@ class EgressRouters:
         return as_read(self.items, keys.router(self.router(fixed).id))
 
     def _at(self, fixed: FixedAddress) -> str | None:
-        on_subnet = (each.router for each in self.interfaces if each.subnet == fixed.subnet)
+        ways = (*((each, each.router) for each in self.interfaces), *self.behind)
+        on_subnet = (router for each, router in ways if each.subnet == fixed.subnet)
         return next((id for id in on_subnet if self._leads_there(id)), None)
 
     def _leads_there(self, id: str) -> bool:
@@ -88,14 +92,19 @@ class EgressRouters:
 
 
 async def read_egress_routers(store: Store, thing: Port | Service, external: Network) -> EgressRouters:
-    """Read the current state, in two requests."""
+    """Read the current state; in two requests, unless a router there has static routes."""
     interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(thing.network))
     own = keys.network(thing.network)
     items = await read_all(store, [own, *{keys.router(each.router) for each in interfaces}])
     routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
+    behind: Sequence[tuple[RouterInterface, str]] = ()
+    if any(each.routes for each in routers.values()):
+        behind = (await PlannedRouters(store).topology(routers)).routed_out(thing.network)
+        items = {**items, **await read_all(store, sorted({keys.router(id) for _, id in behind}))}
+        routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
     inside = decode(Network, items[own].value) if own in items else None
     return EgressRouters(
-        thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items
+        thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items, behind
     )
 
 

@@ -18,11 +18,11 @@ from plait.intent.external.snat_addresses import is_exit, leave_subnet, leaving
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
 from plait.intent.lookup.physical_networks import check_place, default_settings, refuse_host_uplink
+from plait.intent.lookup.router_checks import PlannedRouters, refuse_reached
 from plait.intent.networks.subnet_options import FIRST_ADDRESS, EndpointSettings, fields
 from plait.intent.networks.subnet_options import check as check_settings
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.intent.routing.router_checks import PlannedRouters, refuse_reached
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port, Subnet

@@ -10,8 +10,8 @@ from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
 from plait.intent.lookup.physical_networks import load_external, refuse_host_uplink
+from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
 from plait.model import checks, spelling
 from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
@@ -136,7 +136,7 @@ class Gateways(InProject):
         called = (await self.networks([router]))[gateway.network]
         raise Taken(
             f"router {router.name!r} has a gateway already, to network {called!r}",
-            f"run 'plait router unset-gateway {router.name}' first",
+            f"run 'plait router unset-gateway {router.name}' first, or give the other gateway to a peer",
         )
 
 

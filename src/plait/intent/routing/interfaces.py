@@ -15,9 +15,9 @@ from plait.intent.errors import Clash, IntentError, InUse, NotFound, Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView, load, load_subnet, touched
 from plait.intent.lookup.physical_networks import refuse_host_uplink, refuse_lone
+from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
 from plait.intent.ports.address_pairs import refuse_covered
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, read_planned
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode

@@ -8,8 +8,8 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import InUse, NotFound, Taken, some
 from plait.intent.lookup.names import qualified_name
+from plait.intent.lookup.router_checks import PlannedRouters, RouterState, find_router, read_router
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, find_router, read_router
 from plait.intent.routing.routes import Routes
 from plait.model.checks import Invalid
 from plait.model.routers import Peering, Router

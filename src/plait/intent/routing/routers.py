@@ -12,10 +12,10 @@ from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.names import qualified_name
+from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
-from plait.intent.routing.router_checks import RouterState, read_router
 from plait.model.entities import DISABLES
 from plait.model.numbers import Space
 from plait.model.routers import ROUTES_MULTICAST, Peering, Router

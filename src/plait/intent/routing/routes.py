@@ -8,8 +8,8 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import Clash, NotFound, Taken
 from plait.intent.lookup.names import qualified_name
+from plait.intent.lookup.router_checks import PlannedRouters, RouterState, find_router, read_planned
 from plait.intent.objects import InProject
-from plait.intent.routing.router_checks import PlannedRouters, RouterState, find_router, read_planned
 from plait.model import checks, spelling
 from plait.model.addresses import is_reserved
 from plait.model.checks import Invalid

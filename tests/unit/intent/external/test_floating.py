@@ -297,3 +297,23 @@ async def test_a_floating_address_takes_the_mac_that_it_is_given(intent: Intent,
     assert (await intent.floating.create("ext", mac="FA-16-3E-00-00-05")).mac == mac
     await refused(intent.floating.create("ext", mac=mac), Taken, f"MAC {mac} is taken in network 'ext'")
     assert await audit(intent.store) == []
+
+
+async def test_a_peers_gateway_serves_floating_ips_and_published_ports_once_a_route_leads_there(
+    intent: Intent, store: MemoryStore, refused
+) -> None:
+    await routed_out(intent)
+    await intent.networks.create("partner", physical="partner")
+    await intent.subnets.create("partner", "198.51.100.0/24")
+    await intent.hosts.create("h1")
+    side = await intent.routers.create("side")
+    await intent.gateways.set("side", "partner", hosts=["h1"])
+    for ends in (("edge", "side"), ("side", "edge")):
+        await intent.peerings.add(*ends)
+    await refused(intent.floating.create("partner", port="a"), IntentError, "no router connects")
+    await intent.routes.add("edge", "172.16.0.0/12", via="side")
+    assert (await intent.floating.create("partner", port="a")).inside == "10.0.0.2"
+    shared = await intent.floating.create("partner")
+    await intent.published.publish_all([parse_number("80")], port="b", address=shared.id)
+    assert (await intent.floating.get(shared.id)).router == side.id
+    assert await audit(store) == []

@@ -5,8 +5,8 @@ import pytest
 from tests.support.tiers import sized
 
 from plait.intent import Clash, Intent, InUse, NotFound, PortSpec, Taken, audit
+from plait.intent.lookup.router_checks import read_router
 from plait.intent.routing.peerings import PeeringState
-from plait.intent.routing.router_checks import read_router
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.routers import RouterInterface, StaticRoute

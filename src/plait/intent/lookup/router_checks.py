@@ -110,6 +110,15 @@ class PlannedRouters:
         state = self._states.get(id)
         return id if state is None else qualified_name(state.router, project=project)
 
+    async def topology(self, roots: Iterable[str]) -> Topology:
+        """Return the topology of all routers that the packets of `roots` may pass."""
+        await self._explore(roots)
+        return Topology(
+            {id: self._as_followed(state.router) for id, state in self._known()},
+            [interface for _, state in self._known() for interface in state.interfaces],
+            [Peering(router=id, peer=peer) for id, state in self._known() for peer in state.asked],
+        )
+
     async def check(
         self, routers: Iterable[str], *, project: str, leading: Iterable[str]
     ) -> tuple[Compare, ...]:
@@ -118,12 +127,7 @@ class PlannedRouters:
         Raises Clash if one of them does.
         """
         roots, starts = set(routers), set(leading)
-        await self._explore(roots | starts)
-        topology = Topology(
-            {id: self._as_followed(state.router) for id, state in self._known()},
-            [interface for _, state in self._known() for interface in state.interfaces],
-            [Peering(router=id, peer=peer) for id, state in self._known() for peer in state.asked],
-        )
+        topology = await self.topology(roots | starts)
         for id in sorted(roots):
             overlap = topology.overlap(id)
             if overlap is not None:
