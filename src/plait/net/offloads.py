@@ -15,7 +15,7 @@ FLUSH_AFTER_NS = 20_000
 """The time that a frame may wait for the next one; a frame on a quiet line does not wait."""
 
 _SIOCETHTOOL = 0x8946
-_GTXCSUM, _STXCSUM, _SGRO = 0x16, 0x17, 0x2C
+_GTXCSUM, _STXCSUM, _SSG, _SGRO = 0x16, 0x17, 0x19, 0x2C
 _FSOPEN, _FSCONFIG, _FSMOUNT = 430, 431, 432  # on every architecture
 _CLOEXEC, _CONFIG_CREATE = 1, 6
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -38,6 +38,11 @@ def checksum_offload_on(device: str) -> None:
 def has_checksum_offload(device: str) -> bool:
     """Whether it is on. Raises OSError."""
     return bool(_ethtool(device, _GTXCSUM, 0))
+
+
+def scatter_gather_off(device: str) -> None:
+    """Have the kernel copy each segment into one buffer, like `ethtool -K device sg off`. Raises OSError."""
+    _ethtool(device, _SSG, 0)
 
 
 def gather_segments(device: str) -> None:

@@ -194,6 +194,8 @@ class Mesh(Part):
             self._existing = await self._at_device(partial(self._take_over, path))
             is_new = self._existing is None and await to_its_end(make)
         self.kind = wireguard.kind(path.device)
+        if self.kind == wireguard.KERNEL:
+            await self._at_device(partial(mesh_path.tune_for_tunnels, path.device))
         if is_new:
             self._existing = frozenset()
             if self._on_device:  # Otherwise no host has spoken to a former one.

@@ -23,7 +23,7 @@ from ipaddress import IPv4Network, ip_address, ip_network
 from pathlib import Path
 from typing import TypeVar
 
-from plait.net import links, namespaces, netlink, wireguard
+from plait.net import links, namespaces, netlink, offloads, wireguard
 from plait.net.links import Reached
 from plait.net.namespaces import NamespaceUnusable, batch, inside, make, output, run
 from plait.net.wireguard import WireguardUnusable
@@ -163,6 +163,18 @@ def make_device(path: MeshPath, device: str, *, key: str, port: int, mtu_bytes: 
         raise
 
 
+def tune_for_tunnels(device: str) -> None:
+    """Set the offloads of a device of the kernel's WireGuard, which takes a tunnel's packets one by one.
+
+    The device has no segmentation offload for tunnels. With its defaults, the kernel builds segments that
+    share pages, which WireGuard has to sum up and to copy in two more passes.
+    Source: Linux, `skb_segment` and `encrypt_packet`.
+    """
+    with suppress(OSError):  # The device also works with its defaults.
+        offloads.checksum_offload_off(device)
+        offloads.scatter_gather_off(device)
+
+
 def rival(network: IPv4Network, digest: str) -> Reached | None:
     """Return a route of this host that overlaps the mesh, and is not there for it. Raises OSError."""
     own = entries(digest)
@@ -281,3 +293,5 @@ def _write_settings() -> None:
         file = _SYSCTL / setting
         if file.exists():
             file.write_text(value)
+    # WireGuard joins the TCP segments that it receives, and the switch takes only complete, single frames.
+    offloads.checksum_offload_off(_INNER)
