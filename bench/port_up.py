@@ -1,6 +1,7 @@
 """How long a new port takes: from the call that creates it to the first ping across hosts.
 
     bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn]
+    scripts/kernel -- bench/run port-up --scales 0       in the kernel datapath
 
 Claims: no slower than OVN in an empty cluster, at most 0.25 times its time beside 10,000 ports, and flat:
 10,000 background ports cost at most 1.3 times what none cost.
@@ -10,6 +11,9 @@ clock starts when the frontend's call begins and stops when the first reply is b
 SQLite, and without the fast path, as beside the kernel's datapath) and OVN take turns, each in a lab of its
 own. The single steps are measured in separate runs, because observing them costs time. Growth is against labs
 without background ports that take their turns in the very same rounds.
+
+The clock of `scripts/kernel` runs 20 times slower while its machine computes, so those figures show mostly
+the waiting. They have no goals, and no single steps.
 """
 
 import argparse
@@ -30,6 +34,7 @@ from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.lab.endpoint import Endpoint
 from plait.lab.pinger import Pinger
+from plait.net.netlink import has_kernel_datapath
 from plait.net.vswitch.types import USERSPACE
 
 TIMES_OVN = {0: 1.0, 10_000: 0.25}
@@ -101,7 +106,7 @@ def measure(
                 goal = at_most(FLAT) if isinstance(full, Plait) else None
                 at = f"{scale:,} against 0 ports"
                 record.add("port-up, growth", [ratio], who=full.name, at=at, unit="×", goal=goal)
-        if scale in (scales[0], scales[-1]):
+        if scale in (scales[0], scales[-1]) and not has_kernel_datapath():
             number = parts(record, contenders, fars, scale, number)
 
 
@@ -109,7 +114,7 @@ def show(record: Record, took: Mapping[Contender, Sequence[float]], scale: int) 
     at = f"{scale:,} ports"
     for contender, values in took.items():
         record.add("port-up", values, who=contender.name, at=at)
-    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN else None
+    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN and not has_kernel_datapath() else None
     for peer in (each for each in took if not isinstance(each, Plait)):
         for ours in (each for each in took if each is not peer):
             ratio = statistics.median(took[ours]) / statistics.median(took[peer])
@@ -146,7 +151,7 @@ def main() -> None:
     parser.add_argument("--scales", default="0,10000", help="background ports, rising")
     parser.add_argument("--without-ovn", action="store_true")
     options = parser.parse_args()
-    record = Record("port-up")
+    record = Record("port-up", part="kernel" if has_kernel_datapath() else "")
     lack = missing()
     if lack:
         print(f"without OVN: {lack}", file=sys.stderr)

@@ -1,12 +1,16 @@
 """Two containers, and how much they carry to each other: streams, requests, connections."""
 
 import json
+import socket
+import struct
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from itertools import repeat
 from pathlib import Path
 
 from frame.meters import processor_s, wait_calm
@@ -20,6 +24,7 @@ PORT = 5201
 """The port that the containers' filters leave open."""
 CONVERSATION = Path(__file__).with_name("conversation.py")
 _PATIENCE_S = 60
+_MEGABYTE = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +97,32 @@ def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: Sequence[Lab] = ()) ->
         before = processor_s()
         subprocess.run(sending, capture_output=True, check=True, timeout=600)
         return 8 * gigabytes / (processor_s() - before)
+
+
+def gbit_a_second(pair: Pair, gigabytes: float, clock: Callable[[], float]) -> float:
+    """Send this many gigabytes by TCP, and return the Gbit in a second of `clock`. Raises OSError.
+
+    Both ends are sockets of this process, so that short turns don't measure the start of a program.
+    """
+    portions, portion, room = round(gigabytes * 1000), bytes(_MEGABYTE), bytearray(_MEGABYTE)
+    with (
+        netns.inside(pair.server, partial(socket.create_server, ("", PORT))) as listening,
+        netns.inside(pair.client, partial(socket.create_connection, (pair.v4, PORT), _PATIENCE_S)) as client,
+        listening.accept()[0] as server,
+        ThreadPoolExecutor(max_workers=1) as sender,
+    ):
+        # Python's own timeouts would take two system calls for each packet.
+        for end, timeout in ((client, socket.SO_SNDTIMEO), (server, socket.SO_RCVTIMEO)):
+            end.setblocking(True)
+            end.setsockopt(socket.SOL_SOCKET, timeout, struct.pack("ll", _PATIENCE_S, 0))
+        before = clock()
+        sending = sender.map(client.sendall, repeat(portion, portions))
+        for _ in range(portions):
+            if server.recv_into(room, 0, socket.MSG_WAITALL) != _MEGABYTE:
+                raise ConnectionError(f"the stream to {pair.v4} has stopped")
+        took_s = clock() - before
+        list(sending)
+    return 8 * portions / 1000 / took_s
 
 
 def converses(pair: Pair, kind: str, seconds: float, *, v6: bool = False) -> list[float]:

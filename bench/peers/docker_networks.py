@@ -1,7 +1,7 @@
 """Docker's own networks: the overlay of a swarm of two engines, and the bridge of one of them."""
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -16,24 +16,36 @@ WIRE = "172.16.9.{}"
 
 @contextmanager
 def docker_networks(lab_name: str) -> Iterator[tuple[Pair, Pair]]:
-    """Yield two containers on two hosts in an overlay, and two of one host on its bridge.
-
-    Containers can be asked by namespaces of their own: `LAB-NAME`.
-    """
+    """Yield two containers on two hosts in an overlay, and two of one host on its bridge."""
     with Lab.up(lab_name, hosts=2, fast_path=False) as lab, ExitStack() as stack:
         engines = _swarm(lab)
-        for name, engine, network in (
-            ("near", engines[0], OVERLAY),
-            ("far", engines[1], OVERLAY),
-            ("one", engines[0], "bridge"),
-            ("other", engines[0], "bridge"),
-        ):
-            engine.docker("run", "--detach", "--name", name, "--network", network, IMAGE, "sleep", "1d")
-            stack.enter_context(_named(f"{lab_name}-{name}", engine.namespaces()[name]))
-        yield (
-            Pair(f"{lab_name}-near", f"{lab_name}-far", _address(engines[1], "far")),
-            Pair(f"{lab_name}-one", f"{lab_name}-other", _address(engines[0], "other")),
+        near, far, one, other = (
+            stack.enter_context(container(engine, name, network))
+            for name, engine, network in (
+                ("near", engines[0], OVERLAY),
+                ("far", engines[1], OVERLAY),
+                ("one", engines[0], "bridge"),
+                ("other", engines[0], "bridge"),
+            )
         )
+        yield Pair(near[0], *far), Pair(one[0], *other)
+
+
+@contextmanager
+def container(engine: Engine, name: str, network: str, *options: str) -> Iterator[tuple[str, str]]:
+    """Start a container; yield the name by which `ip netns` knows its namespace, and its address."""
+    engine.docker("run", "--detach", "--name", name, "--network", network, *options, IMAGE, "sleep", "1d")
+    namespace = f"{engine.host.namespace}-{name}"
+    with _named(namespace, engine.namespaces()[name]):
+        yield namespace, _address(engine, name)
+
+
+def form_swarm(engines: Sequence[Engine], addresses: Sequence[str]) -> None:
+    """Make a swarm of two engines that reach each other at these addresses. The first is its manager."""
+    first, second = engines
+    first.docker("swarm", "init", "--advertise-addr", addresses[0])
+    token = first.docker("swarm", "join-token", "--quiet", "worker")
+    second.docker("swarm", "join", "--token", token, "--advertise-addr", addresses[1], addresses[0])
 
 
 def _swarm(lab: Lab) -> list[Engine]:
@@ -47,18 +59,14 @@ def _swarm(lab: Lab) -> list[Engine]:
         )
         engines.append(Engine(host))
         engines[-1].start()
-    first, second = engines
-    first.docker("swarm", "init", "--advertise-addr", WIRE.format(1))
-    token = first.docker("swarm", "join-token", "--quiet", "worker")
-    second.docker("swarm", "join", "--token", token, "--advertise-addr", WIRE.format(2), WIRE.format(1))
-    first.docker("network", "create", "--driver", "overlay", "--attachable", OVERLAY)
+    form_swarm(engines, [WIRE.format(1), WIRE.format(2)])
+    engines[0].docker("network", "create", "--driver", "overlay", "--attachable", OVERLAY)
     return engines
 
 
 def _address(engine: Engine, name: str) -> str:
-    return engine.docker(
-        "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name
-    )
+    (network,) = engine.ask("GET", f"/containers/{name}/json")["NetworkSettings"]["Networks"].values()
+    return str(network["IPAddress"])
 
 
 @contextmanager

@@ -186,8 +186,8 @@ class Engine:
 
     def namespaces(self) -> dict[str, Path]:
         """Return the network namespaces of all running containers, by name, as paths outside the box."""
-        running = self.docker("ps", "--quiet").split()
-        shown = json.loads(self.docker("inspect", *running)) if running else []
+        running = self.ask("GET", "/containers/json")
+        shown = [self.ask("GET", f"/containers/{each['Id']}/json") for each in running]
         processes = self._at_proc / "root/proc"
         return {each["Name"].lstrip("/"): processes / f"{each['State']['Pid']}/ns/net" for each in shown}
 

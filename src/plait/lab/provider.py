@@ -66,6 +66,10 @@ class Provider:
         """Count from zero."""
         self._nft("reset", "counter", *_TABLE.split(), "forged")
 
+    def remove_filter(self) -> None:
+        """Let all frames pass uncounted, for benchmarks."""
+        self._nft("delete", "table", *_TABLE.split())
+
     def _filter(self, host: LabHost) -> Iterable[str]:
         others = (
             f"ether saddr != {host.mac}",
