@@ -48,7 +48,7 @@ REST_S = 10.0
 PAUSE_S = 0.03
 EXPIRY_S = 0.5
 """How often etcd revokes the leases that have expired (`lessor.runLoop`)."""
-BOUND_S = 450
+BOUND_S = 3600
 
 METRICS = {
     ("etcd sends", "MB"): (r"etcd_network_client_grpc_sent_bytes_total", 2**-20),

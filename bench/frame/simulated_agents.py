@@ -41,7 +41,7 @@ from plait.reach.hosts import SharedHosts, living_hosts
 from plait.reach.watch import WatchReach
 from plait.store.etcd.driver import EtcdStore
 
-PATIENCE_S = 900
+PATIENCE_S = 3600
 POLL_S = 0.25
 
 

@@ -193,7 +193,7 @@ async def test_many_flows_come_in_parts_each_once_whatever_was_expected(
         [FlowMod(FlowCommand.ADD, 3, priority, cookie) for priority, cookie in enumerate(cookies, 1)]
     )
 
-    flows = await switch.dump_many_flows(expected)
+    flows = await switch.dump_many_flows(expected, lambda stats: stats)
 
     assert sorted((flow.priority, flow.cookie) for flow in flows) == list(enumerate(cookies, 1))
 

@@ -30,6 +30,8 @@ OWNER_PRIORITY, HOST_PRIORITY = 100, 95
 _WATCH_PRIORITY = 90
 _TO_ANSWER = goto(Table.ANSWER)
 _TO_L2 = goto(Table.L2)
+_ANY_MAC = b"\xfe" * 6
+_AROUND_MAC = (apply(set_field("eth_dst", _ANY_MAC)) + _TO_ANSWER).split(_ANY_MAC)
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -47,7 +49,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     known: set[int] = set()
     for address in endpoint.ips:
         mac = mac_number(endpoint.mac_of(address))
-        answer = apply(set_field("eth_dst", mac)) + _TO_ANSWER
+        answer = _answer(mac)
         if ":" in address:
             macs.add(mac)
             known.add(number := ipv6_number(address))
@@ -56,12 +58,16 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             yield from _resolve_v4(network.vni, ipv4_number(address), mac, answer, here=here)
     for mac in sorted(macs):
         if (number := link_local_number(mac)) not in known:
-            answer = apply(set_field("eth_dst", mac)) + _TO_ANSWER
-            yield from _resolve_v6(network.vni, number, mac, answer, here=here)
+            yield from _resolve_v6(network.vni, number, mac, _answer(mac), here=here)
     for address in dict.fromkeys(endpoint.ips) if FRAMES in endpoint.multicast else ():
         # On a plain switch any machine may have the address by now: let it answer those who can receive ARP.
         unfiltered = match(**NETWORK.is_(network.vni), **POLICY.is_(0), **request_for(address))
         yield flow(Table.RESOLVE, 112, unfiltered, _TO_L2)
+
+
+def _answer(mac: int) -> bytes:
+    """Return the instructions that answer with a MAC."""
+    return mac.to_bytes(6, "big").join(_AROUND_MAC)
 
 
 def _resolve_v4(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:

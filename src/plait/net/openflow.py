@@ -5,8 +5,8 @@ owner then opens a new connection (with a `Redial`) and compares the flows again
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Final, TypeVar
 
 from plait.net.openflow_link import (
     EventsLost,
@@ -34,6 +34,8 @@ from plait.wire.openflow.multipart import (
 from plait.wire.openflow.packets import PacketIn, PacketOut, Resume
 from plait.wire.openflow.ports import ALL_TABLES, CONTROLLER
 from plait.wire.openflow.session import PROBE_S, SwitchEvent
+
+T = TypeVar("T")
 
 FLOWS_AT_ONCE: Final = 2000
 """The flows in one request, about: they take 2 ms of the switch's main thread."""
@@ -111,8 +113,8 @@ class OpenFlowConnection:
         flows: list[FlowStats] = await self._link.ask(request)
         return flows
 
-    async def dump_many_flows(self, expected: int) -> list[FlowStats]:
-        """All flows, about `expected` many, asked for in parts by the low bits of their cookies.
+    async def dump_many_flows(self, expected: int, keep: Callable[[FlowStats], T]) -> list[T]:
+        """Return `keep` of all flows, about `expected` many, asked for in parts by their cookies' low bits.
 
         A switch whose main thread forwards does nothing else while it answers, and its queues overflow:
         20,000 flows at once take 33 ms, in parts 5 ms each. The parts are no snapshot: `monitor` reports
@@ -121,9 +123,9 @@ class OpenFlowConnection:
         parts = 1
         while parts * FLOWS_AT_ONCE < expected:
             parts *= 2
-        flows: list[FlowStats] = []
+        flows: list[T] = []
         for part in range(parts):
-            flows += await self.dump_flows(cookie=part, cookie_mask=parts - 1)
+            flows += map(keep, await self.dump_flows(cookie=part, cookie_mask=parts - 1))
         return flows
 
     async def dump_groups(self) -> list[GroupDesc]:

@@ -114,6 +114,7 @@ class WatchEvents:
             async with aclosing(events) as stream:
                 async for one in stream:
                     await self._queue.put((task, source, one))
+                    del one  # It may be a whole network, which would stay until its next change.
         except Exception as error:
             await self._queue.put((task, source, _Ended(error)))
         else:

@@ -59,14 +59,21 @@ class SharedSnapshots:
     """The first reading of several prefixes, for all that begin to follow them at once: see `follow`."""
 
     def __init__(self, read: ReadSnapshots, prefixes: Sequence[str]) -> None:
-        self._numbers = {prefix: number for number, prefix in enumerate(prefixes)}
-        self._reading = asyncio.create_task(read(list(self._numbers)))
+        self._reading = asyncio.create_task(self._read(read, list(dict.fromkeys(prefixes))))
         # All waiting callers may be cancelled before it fails: fetch the exception, or asyncio logs it.
         self._reading.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def snapshot(self, prefix: str) -> Snapshot:
-        """One of the prefixes. Raises StoreError."""
-        return (await asyncio.shield(self._reading))[self._numbers[prefix]]
+        """One of the prefixes, until it is taken. Raises StoreError."""
+        return (await asyncio.shield(self._reading))[prefix]
+
+    async def take(self, prefix: str) -> Snapshot:
+        """As `snapshot`, for the last time: followers keep this object for as long as they run."""
+        return (await asyncio.shield(self._reading)).pop(prefix)
+
+    @staticmethod
+    async def _read(read: ReadSnapshots, prefixes: Sequence[str]) -> dict[str, Snapshot]:
+        return dict(zip(prefixes, await read(prefixes), strict=True))
 
 
 def read_together(read: ReadSnapshots, prefixes: Iterable[str]) -> dict[str, SharedSnapshots]:
@@ -110,6 +117,7 @@ async def follow(
                 yield Available()
             if missed is not None:
                 yield missed
+                del missed
             watches_since = clock()
             async with aclosing(store.watch(prefix, follower.revision)) as batches:
                 async for batch in batches:
@@ -156,7 +164,7 @@ class _Follower:
             if probe.revision >= self.revision:
                 return None
         first, self._first = self._first, None
-        return self._take(await (first or self._store).snapshot(self._prefix))
+        return self._take(await (self._store.snapshot if first is None else first.take)(self._prefix))
 
     def advance(self, revision: Revision, changes: tuple[Change, ...]) -> Changes:
         assert self._known is not None

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, 
 from dataclasses import KW_ONLY, dataclass
 from enum import Flag, auto
 from functools import cache, cached_property, lru_cache
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from plait import features
@@ -101,8 +102,11 @@ class RecordKind:
         return {each[1:-1]: at for at, each in enumerate(self.pattern.split("/")) if each.startswith("{")}
 
     @cached_property
-    def _literals(self) -> list[tuple[int, str]]:
-        return [(at, each) for at, each in enumerate(self.pattern.split("/")) if not each.startswith("{")]
+    def _literals(self) -> tuple[int, Callable[[list[str]], object], object]:
+        """The position of the last fixed word, the getter of all fixed words, and these words."""
+        segments = self.pattern.split("/")
+        places = [at for at, each in enumerate(segments) if not each.startswith("{")]
+        return places[-1], itemgetter(*places), itemgetter(*places)(segments)
 
     def key(self, *values: str) -> str:
         """Return the key with the first of these values for the placeholders; "/" is written as "_"."""
@@ -111,7 +115,8 @@ class RecordKind:
         )
 
     def matches(self, segments: list[str]) -> bool:
-        return all(at < len(segments) and segments[at] == word for at, word in self._literals)
+        last, words_of, words = self._literals
+        return last < len(segments) and words_of(segments) == words
 
     def id_in_view(self, key: str) -> str | None:
         """Return the id that the record has in a view; None if views lack it, or the key is too short."""
@@ -278,7 +283,14 @@ def kind_at(key: str) -> RecordKind | None:
 
 def has_trait(key: str, traits: Trait) -> bool:
     """Whether the record at a key has any of these traits."""
+    if not _any_in_folder(folder_of(key), traits):
+        return False
     return (kind := kind_at(key)) is not None and bool(kind.traits & traits)
+
+
+@lru_cache(maxsize=256)
+def _any_in_folder(folder: str, traits: Trait) -> bool:
+    return any(kind.traits & traits for kind in _in_folder(folder))
 
 
 def type_at(key: str) -> type[Entity] | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
@@ -10,7 +11,7 @@ from tests.support.stores import FaultyStore
 
 from plait.retry import Retry
 from plait.store.api import Batch, Change, Compacted, Delete, Put, Revision
-from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow
+from plait.store.follow import Available, Changes, Followed, Full, Unavailable, follow, read_together
 from plait.store.memory import MemoryStore
 
 
@@ -54,6 +55,18 @@ async def test_it_begins_with_everything_and_goes_on_with_every_change(memory, f
     await memory.commit([], [Put("b/1", b"still other")])
     await memory.commit([], [Put("a/2", b"y"), Delete("a/1")])
     assert await anext(followed) == Changes(Revision(3), (Change("a/2", b"y"), Change("a/1", None)))
+
+
+async def test_a_follower_keeps_no_value_of_its_first_snapshot(memory) -> None:
+    value = bytes(100)
+    await memory.commit([], [Put("a/1", value)])
+    references = sys.getrefcount(value)
+    first = read_together(memory.snapshots, ["a/", "b/"])
+    async with aclosing(follow(memory, "a/", first=first["a/"])) as followed:
+        await anext(followed)
+        await memory.commit([], [Put("a/2", b"")])
+        await anext(followed)
+        assert sys.getrefcount(value) == references
 
 
 async def test_a_lost_store_takes_nothing_back_and_only_missed_changes_follow(

@@ -104,8 +104,12 @@ class Inspection(Part):
         connection = self._switch.connection
         counters = {}
         if connection is not None:
-            for stats in await connection.dump_many_flows(len(self._engine.compiler.flows)):
-                counters[actual(stats).key] = (stats.n_packets, stats.n_bytes)
+            counters = dict(
+                await connection.dump_many_flows(
+                    len(self._engine.compiler.flows),
+                    lambda stats: (actual(stats).key, (stats.n_packets, stats.n_bytes)),
+                )
+            )
         rows = []
         for key, entry in sorted(self._engine.compiler.flows.items()):
             packets, octets = counters.get(key, (None, None))
@@ -177,8 +181,8 @@ class Inspection(Part):
         """Compare the current flows with those of a fresh compile, and with the switch's."""
         connection = self._connected()
         fresh = await self._compiled_afresh()
-        stats = await connection.dump_many_flows(len(self._engine.compiler.flows))
-        has = {flow.key: flow for flow in map(actual, stats)}
+        dumped = await connection.dump_many_flows(len(self._engine.compiler.flows), actual)
+        has = {flow.key: flow for flow in dumped}
         groups, meters = await groups_and_meters(connection)
         has_groups = {group.id: group for group in groups}
         has_meters = {meter.key: meter for meter in meters}

@@ -144,7 +144,7 @@ class FlowProgramming(Part):
         self._since_dump = []
         try:
             expected = len(self._engine.compiler.flows)
-            flows = [actual(stats) for stats in await connection.dump_many_flows(expected)]
+            flows = await connection.dump_many_flows(expected, self._compact)
             groups, meters = await groups_and_meters(connection)
             if not flows and expected > REFILL_PORTIONS * self._portion:
                 differences = await self._begin_refill(connection, groups, meters)
@@ -165,6 +165,17 @@ class FlowProgramming(Part):
             meters=len(meters),
             differences=len(differences.flows) + len(differences.groups) + len(differences.meters),
         )
+
+    def _compact(self, stats: FlowStats) -> ActualFlow:
+        """Return a dumped flow that shares its values with the desired one, if these are equal.
+
+        The process would keep the memory that a whole dump takes.
+        """
+        flow = actual(stats)
+        desired = self._engine.compiler.flows.get(flow.key)
+        if desired is None or (desired.instructions, desired.cookie) != (flow.instructions, flow.cookie):
+            return flow
+        return ActualFlow(flow.key, desired.instructions, desired.cookie)
 
     async def _begin_refill(
         self, connection: OpenFlowConnection, groups: list[Group], meters: list[Meter]

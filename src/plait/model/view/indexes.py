@@ -7,6 +7,7 @@ dirty. A set exists while it has members: `move` returns those that appeared or 
 the latest reads count: a reader that reads less than before, or is gone, leaves nothing behind.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from typing import Generic, TypeVar
 
@@ -16,6 +17,7 @@ from plait.model.view.records import Key, KeyKind, ResolvedEndpoint, ViewRecord
 
 Members = Mapping[str, ViewRecord]
 K = TypeVar("K", bound=Hashable)
+_NOTHING: frozenset[Key] = frozenset()
 
 
 def twins(slot: str, rule: Rule) -> Key:
@@ -100,7 +102,7 @@ class Readers(Generic[K]):
 
     def __init__(self) -> None:
         self._reads: dict[K, frozenset[Key]] = {}
-        self._readers: dict[Key, set[K]] = {}
+        self._readers: defaultdict[Key, set[K]] = defaultdict(set)
 
     def __contains__(self, reader: K) -> bool:
         return reader in self._reads
@@ -117,16 +119,16 @@ class Readers(Generic[K]):
 
     def remember(self, reader: K, reads: Iterable[Key]) -> None:
         """Record that `reader` has read these keys, replacing its earlier reads."""
-        fresh, before = frozenset(reads), self._reads.get(reader, frozenset())
+        fresh, before = frozenset(reads), self._reads.get(reader, _NOTHING)
         if fresh == before:
             return
-        for key in before - fresh:
+        for key in before and before - fresh:
             readers = self._readers[key]
             readers.discard(reader)
             if not readers:
                 del self._readers[key]
-        for key in fresh - before:
-            self._readers.setdefault(key, set()).add(reader)
+        for key in fresh - before if before else fresh:
+            self._readers[key].add(reader)
         if fresh:
             self._reads[reader] = fresh
         else:

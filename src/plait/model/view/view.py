@@ -135,9 +135,13 @@ class View:
         return dirty
 
     def _set(self, change: Change, dirty: set[Key]) -> bool:
-        records = self._records[change.type]
+        records, kind = self._records[change.type], self._kinds[change.type]
         before = records.get(change.id)
         if before == change.value:
+            if change.type is Endpoint and change.value is not None and kind.sets is not None:
+                # After a restart the reach plane keeps this copy: free the one from the state cache.
+                records[change.id] = change.value
+                self._indexes.move(change.id, None, change.value, kind.sets, set())
             return False
         if change.type is Endpoint:
             self._recent_endpoints.pop(change.id, None)
@@ -147,7 +151,6 @@ class View:
             del records[change.id]
         else:
             records[change.id] = change.value
-        kind = self._kinds[change.type]
         if kind.key is not None:
             dirty.add(Key(kind.key, change.id))
         if kind.sets is not None:

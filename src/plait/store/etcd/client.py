@@ -12,8 +12,8 @@ import asyncio
 import random
 import re
 import ssl
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -201,45 +201,20 @@ async def unary(
         response_deserializer=method.answer.FromString,  # type: ignore[attr-defined]
     )
     with endpoint.in_use():
-        answer: A = await call(question, metadata=metadata, timeout=timeout_s)
+        answer: A | None = await call(question, metadata=metadata, timeout=timeout_s)
+    if answer is None:
+        raise StoreUnavailable(f"etcd {endpoint.address} ended the stream without an answer: {WAY_OUT}")
     return answer
 
 
-def stream(
-    endpoint: Endpoint,
-    method: Method[Q, A],
-    questions: Any,
-    metadata: Metadata,
-    timeout_s: float | None = None,
-) -> Any:
+def stream(endpoint: Endpoint, method: Method[Q, A], questions: Any, metadata: Metadata) -> Any:
     """Open a bidirectional stream; the caller keeps the endpoint in use."""
     call = endpoint.channel().stream_stream(
         method.path,
         request_serializer=method.question.SerializeToString,
         response_deserializer=method.answer.FromString,  # type: ignore[attr-defined]
     )
-    return call(questions, metadata=metadata, timeout=timeout_s)
-
-
-async def _first_answer(
-    endpoint: Endpoint,
-    method: Method[Q, A],
-    question: Q,
-    metadata: Metadata,
-    timeout_s: float,
-) -> A:
-    first: A | None = None
-    with endpoint.in_use():
-        # Read to the end, which follows: a stream that is abandoned earlier leaves gRPC tasks behind.
-        async with aclosing(aiter(stream(endpoint, method, [question], metadata, timeout_s))) as answers:
-            async for answer in answers:
-                first = first or answer
-    if first is None:
-        raise StoreUnavailable(f"etcd {endpoint.address} ended the stream without an answer: {WAY_OUT}")
-    return first
-
-
-_Send = Callable[[Endpoint, Method[Q, A], Q, Metadata, float], Awaitable[A]]
+    return call(questions, metadata=metadata)
 
 
 class EtcdClient:
@@ -284,18 +259,14 @@ class EtcdClient:
         Raises StoreUnavailable when no endpoint answers in time, StoreError, and AioRpcError for what is not
         found or out of range: only the caller knows what that means.
         """
-        return await self._request(unary, method, question, lambda error: True)
-
-    async def ask_stream(self, method: Method[Q, A], question: Q) -> A:
-        """As `ask`, for a method that has a stream of answers: the first of them."""
-        return await self._request(_first_answer, method, question, lambda error: True)
+        return await self._request(method, question, lambda error: True)
 
     async def ask_once(self, method: Method[Q, A], question: Q) -> A:
         """As `ask`, for a write that must not be done twice.
 
         Raises StoreUnavailable also when the answer was lost: then the write may have been done, or not.
         """
-        return await self._request(unary, method, question, is_surely_not_done)
+        return await self._request(method, question, is_surely_not_done)
 
     async def ask_unless(self, refusal: str, method: Method[Q, A], question: Q) -> A | None:
         """As `ask`; None if etcd refuses with this text, as when another manager was faster."""
@@ -333,7 +304,6 @@ class EtcdClient:
 
     async def _request(
         self,
-        send: _Send[Q, A],
         method: Method[Q, A],
         question: Q,
         may_repeat: Callable[[grpc.aio.AioRpcError], bool],
@@ -346,7 +316,7 @@ class EtcdClient:
             metadata: Metadata = ()
             try:
                 metadata = await self._metadata(endpoint, deadline)
-                return await send(endpoint, method, question, metadata, max(0.1, deadline - self._now()))
+                return await unary(endpoint, method, question, metadata, max(0.1, deadline - self._now()))
             except grpc.aio.AioRpcError as error:
                 if self._login and not logged_in_again and wants_new_login(error.details()):
                     self.forget_login(metadata)

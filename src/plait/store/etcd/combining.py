@@ -60,7 +60,7 @@ class Combination:
         self._written.update([write.key for write in writes])
 
     def _writes_below(self, prefixes: Sequence[str]) -> bool:
-        written = sorted(self._written)
+        written = sorted(self._written) if prefixes else []
         return any(
             (at := bisect_left(written, prefix)) < len(written) and written[at].startswith(prefix)
             for prefix in prefixes

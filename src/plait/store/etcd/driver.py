@@ -162,7 +162,8 @@ class EtcdStore(Driver):
 
     async def keep_alive(self, lease: LeaseId) -> None:
         self._check_open()
-        answer = await self._client.ask_stream(KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=lease))
+        # On the wire a stream of one message is a plain request, which takes half the CPU time.
+        answer = await self._client.ask(KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=lease))
         if answer.TTL <= 0:
             raise LeaseLost(f"lease {lease} is gone: grant a new one and write its keys again")
 
