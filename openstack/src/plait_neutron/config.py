@@ -45,6 +45,11 @@ def register() -> None:
     cfg.CONF.register_opts(OPTIONS, "plait")
 
 
+def project_types_option() -> str:
+    """Return the name of ML2's option with the types of projects' networks, which Neutron 28 renamed."""
+    return "project_network_types" if "project_network_types" in cfg.CONF.ml2 else "tenant_network_types"
+
+
 def list_options() -> Sequence[tuple[str, Sequence[Any]]]:
     """Return the options for oslo-config-generator."""
     return [("plait", OPTIONS)]

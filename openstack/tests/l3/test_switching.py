@@ -2,6 +2,7 @@
 
 from oslo_config import cfg
 
+from plait_neutron.config import project_types_option
 from plait_neutron.kinds.network import VRF
 from tests.l3.followed import Followed
 
@@ -16,7 +17,7 @@ class TestSwitching(Followed):
 
         assert vrf_of_new() == VRF
         assert self.do(self.plait.networks.get(self.inside)).vrf is None
-        cfg.CONF.set_override("project_network_types", ["vlan"], group="ml2")
+        cfg.CONF.set_override(project_types_option(), ["vlan"], group="ml2")
         assert (vrf_of_new(), vrf_of_new(shared=True)) == (None, VRF)
 
     def test_ports_have_unknown_addresses_without_port_security_or_with_a_prefix_pair(self) -> None:

@@ -16,6 +16,7 @@ from plait.intent.cluster.host_states import HostState
 from plait.model.entities import Host, LiveHost
 from plait.store.memory import MemoryStore
 from plait_neutron import sync
+from plait_neutron.config import project_types_option
 from plait_neutron.ml2.agents import agent_of
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.neutron import Neutron
@@ -46,7 +47,7 @@ class WithPlait:
         neutron_config.register_common_config_options()
         ml2_config.register_ml2_plugin_opts()
         driver_type.register_ml2_drivers_vxlan_opts()
-        cfg.CONF.set_override("project_network_types", self.network_types, "ml2")
+        cfg.CONF.set_override(project_types_option(), self.network_types, "ml2")
         cfg.CONF.set_override("vni_ranges", ["100000:100999"], "ml2_type_vxlan")
         cfg.CONF.set_override("extension_drivers", self.extensions, "ml2")
         cfg.CONF.set_override("mechanism_drivers", self._mechanism_drivers, "ml2")

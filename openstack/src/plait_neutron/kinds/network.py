@@ -15,6 +15,7 @@ from plait.intent.networks.qos import QosTarget
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Transport
 from plait.model.segments import segment_of
+from plait_neutron.config import project_types_option
 from plait_neutron.kinds.entities import changes, named, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.sync.kind import Row
@@ -144,4 +145,4 @@ class NetworkKind(LimitedKind[Network]):
 def _is_providers(row: Row, kind: str) -> bool:
     """Whether a network is on a physical one, and can't be a project's private VLAN."""
     is_public = row.get("shared") or row.get("router:external")
-    return kind in PHYSICAL and bool(is_public or kind not in cfg.CONF.ml2.project_network_types)
+    return kind in PHYSICAL and bool(is_public or kind not in cfg.CONF.ml2[project_types_option()])
