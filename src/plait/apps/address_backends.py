@@ -54,6 +54,16 @@ def holder_of(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | 
     return None if network is None else lens.holder(network, address)
 
 
+def checked_holder(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
+    """As `holder_of`, but only an endpoint of the service's project.
+
+    Checks come from the endpoint's own subnet, which its rules may trust more than another project.
+    """
+    holder = holder_of(lens, service, address)
+    port = None if holder is None else lens.port(holder.id)
+    return holder if port is not None and port.project == service.project else None
+
+
 def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -> ResolvedEndpoint | None:
     """Return the endpoint, on any host, of a backend's port or address.
 

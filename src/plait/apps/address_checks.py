@@ -1,8 +1,8 @@
 """Health checks of backends by address: the host that checks one, and the path of checks to the outside.
 
-An endpoint's own host checks its addresses (`host_services.py`). An address behind an external network is
-checked by a host that translates for the service's router: its active gateway host, or else any host with a
-SNAT address, of which the first by name prevails.
+An endpoint's own host checks its addresses, for services of its project (`host_services.py`). An address
+behind an external network is checked by a host that translates for the service's router: its active gateway
+host, or else any host with a SNAT address, of which the first by name prevails.
 
     HOST            from the check's number, to one fixed alias --> to the address, with SNAT --> LEAVE
     ENTER_BACKEND   to the check's number, by the SNAT connection --> from the alias --> the host's services

@@ -36,7 +36,7 @@ from plait.flows.alias import (
     alias_v6,
 )
 from plait.flows.flow import Flow, Meter, flow
-from plait.flows.matches import ECHO_REQUESTS, ICMPV4, request_for, version_of
+from plait.flows.matches import ECHO_REQUESTS, ICMPV4, at_port, request_for, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
 from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
@@ -137,7 +137,7 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     endpoints = {lens.endpoint(id)}
     for backend in (each for each in lens.backends_at(id) if each.port is None):
         if (service := lens.service(backend.service)) is not None and backend.check_in(service) is not None:
-            endpoints.update(address_backends.holder_of(lens, service, each) for each in backend.ips)
+            endpoints.update(address_backends.checked_holder(lens, service, each) for each in backend.ips)
     for endpoint in sorted(filter(None, endpoints), key=lambda each: each.id):
         yield from _checks_of(lens, endpoint)
 
@@ -149,27 +149,37 @@ def _checks_of(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]
     if services is None or not services.ofport or network is None:
         return
     yield (own := meter_of_checks(CHECK_METERS[endpoint.ofport], (check for _, _, check in behind)))
-    is_filtered = bool(endpoint.policy) and all(backend.port is None for backend, _, _ in behind)
     for address, alias in aliases(endpoint):
+        here = [each for each in behind if address in each[0].ips]
         checked = {
             (checked_from(address, network, lens.subnets(network.id), service), check.protocol)
-            for backend, service, check in behind
-            if address in backend.ips
+            for _, service, check in here
         }
+        filtered = _filtered_ports(here) if endpoint.policy else []
         # The tracker has to see both directions, or the rules take the check's later packets for invalid.
-        seen = clone(ct(zone=endpoint.ofport)) if is_filtered else b""
+        seen = clone(ct(zone=endpoint.ofport)) if filtered else b""
         way = instructions(meter(own.id), apply(seen, to_services(services, alias)), goto(Table.DELIVER))
         for source, protocol in sorted(checked):
             answer = {**_sent(endpoint.ofport, address), **prefix_match(source, "dst")}
             for part in _answers(protocol, is_v6=":" in address):
                 yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**answer, **part), way)
-            if is_filtered:
-                sent = {
-                    "ip_proto": protocol.number,
-                    f"{protocol}_src": CHECK_PORTS,
-                    **prefix_match(alias, "dst"),
-                }
-                yield flow(Table.HOST, 105, match(**sent), _by_rules(lens, endpoint, address, network))
+        for protocol, port in filtered:
+            sent = {
+                **at_port(protocol, "dst", port),
+                f"{protocol}_src": CHECK_PORTS,
+                **prefix_match(alias, "dst"),
+            }
+            yield flow(Table.HOST, 105, match(**sent), _by_rules(lens, endpoint, address, network))
+
+
+def _filtered_ports(behind: Iterable[tuple[Backend, Service, HealthCheck]]) -> list[tuple[Protocol, int]]:
+    """Return the ports whose checks the rules judge: those that only backends by address are checked at."""
+    by_address: set[tuple[Protocol, int]] = set()
+    by_port: set[tuple[Protocol, int]] = set()
+    for backend, service, check in behind:
+        if (port := backend.checked_port(service)) is not None:
+            (by_address if backend.port is None else by_port).add((check.protocol, port))
+    return sorted(by_address - by_port)
 
 
 def _checked(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[tuple[Backend, Service, HealthCheck]]:
@@ -180,14 +190,14 @@ def _checked(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[tuple[Backend, 
         service = lens.service(backend.service)
         if service is None or (check := backend.check_in(service)) is None:
             continue
-        if not address or address_backends.holder_of(lens, service, address) == endpoint:
+        if not address or address_backends.checked_holder(lens, service, address) == endpoint:
             yield backend, service, check
 
 
 def _by_rules(lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network) -> bytes:
     """Return the instructions that send a check through an endpoint's ingress rules, as from no group.
 
-    Anyone may name an address as a backend, so its checks must not reveal what the rules close.
+    OpenStack's tenants share a project and may name any address, so checks must not reveal closed ports.
     """
     assert endpoint.ofport is not None
     if (of := filter_of(lens, endpoint)) is None:

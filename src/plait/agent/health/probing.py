@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.apps.address_backends import holder_of
+from plait.apps.address_backends import checked_holder
 from plait.apps.address_checks import path_to
 from plait.apps.balance import health_of_address
 from plait.apps.host_services import aliases
@@ -229,7 +229,7 @@ class _Path(NamedTuple):
 
 
 def _path(lens: Lens, service: Service, backend: Backend, address: str) -> _Path | None:
-    endpoint = holder_of(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
+    endpoint = checked_holder(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
     if endpoint is not None and endpoint.ofport is not None:
         alias, network = dict(aliases(endpoint)).get(address), lens.network(endpoint.network)
         if alias is None or network is None:

@@ -14,7 +14,7 @@ from plait.store.api import Store
 from plait.store.reads import below, read_all, readable
 from plait.store.relations import ports_of_backends
 
-UNCHECKED = "no host checks it: no running endpoint has its address, and no router leads out to it"
+UNCHECKED = "no host checks it: no running endpoint of the project has its address, and no router leads there"
 
 
 class BackendState(msgspec.Struct, frozen=True):
