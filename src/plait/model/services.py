@@ -272,7 +272,7 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def key(self) -> str:
         """Unique in its service: `at`, with its name."""
-        return f"{self.at}{NAMED}{self.name}" if self.name else self.at
+        return backend_key(self.at, self.name)
 
     @property
     def at(self) -> str:
@@ -324,6 +324,11 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def weight(self) -> int:
         return len(self.slots)
+
+
+def backend_key(at: str, name: str) -> str:
+    """See `Backend.key`."""
+    return f"{at}{NAMED}{name}" if name else at
 
 
 def passed_over(

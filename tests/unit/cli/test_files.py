@@ -15,6 +15,8 @@ from tests.unit.cli.conftest import Cli
 
 from plait.fields.table import fields_of
 from plait.manifest.kinds.project import KINDS
+from plait.model.services import Backend, Service
+from plait.store.api import Put
 from plait.store.kinds import object_at
 
 ROOT = Path(__file__).parents[3]
@@ -74,7 +76,7 @@ service create shop --network web --subnet v4 --port 80:8080=http --affinity cli
 service set shop --health http:/up --health-port 81 --interval 5 --timeout 2 --rise 2 --fall 3
 backend add shop a --weight 2
 service create near --network web --subnet v4 --port 80 --port 53/udp --local
-backend add near 192.0.2.7,2001:db8::7 192.0.2.8 --serve 80:9000
+backend add near 192.0.2.7,2001:db8::7 192.0.2.8 192.0.2.8@second --serve 80:9000
 backend drain shop a
 http create shop.example.com --service shop --port 80
 port create fw-in --network web
@@ -100,7 +102,7 @@ mirror create tap --port a --direction egress --to bare
 mirror create far --network web --collector erspan://[2001:db8::9]/7 --disabled
 """
 
-OF_OCTAVIA = {"backend": {"name", "health"}, "service": {"sticky_ports"}, "floating address": {"kept_for"}}
+OF_OCTAVIA = {"backend": {"health"}, "service": {"sticky_ports"}, "floating address": {"kept_for"}}
 """The fields that only Octavia's driver sets."""
 
 
@@ -155,6 +157,39 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"pod"}
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
+
+
+def test_commands_and_files_keep_the_fields_that_only_octavia_sets(plait: Cli, tmp_path: Path) -> None:
+    balancer = "0b5c1c0e-0000-4000-8000-000000000001"
+    plait.ok("apply", "-f", web := write(tmp_path / "web.yaml", "networks: {web: {subnets: [10.0.0.0/24]}}"))
+    plait.ok("service", "create", balancer, "--network", "web", "--port", "80")
+    plait.ok("backend", "add", balancer, "10.0.0.9@m1")
+    own = {
+        Service: {"sticky_ports": [["tcp", 80]]},
+        Backend: {"health": {"check": "http", "statuses": [204]}},
+    }
+    for key, item in plait.stored().items():
+        if fields := own.get(object_at(key)):
+            plait.put(Put(key, json.dumps(json.loads(item.value) | fields).encode()))
+    before = plait.stored()
+    file = write(tmp_path / "all.yaml", plait.ok("export").out)
+    for each in (web, file):
+        plait.ok("apply", "--prune", "-f", each)
+    assert plait.stored() == before
+    plait.ok("service", "set", balancer, "--alias", "shop")
+    plait.ok("backend", "set", balancer, "10.0.0.9@m1", "--weight", "2")
+    plait.ok("backend", "drain", balancer, "10.0.0.9@m1")
+    plait.ok("apply", "-f", file)
+    for kind, fields in own.items():
+        (record,) = records(plait)[kind]
+        assert fields.items() <= record.items()
+
+
+@pytest.mark.parametrize("backend", ["10.0.0.9@", "10.0.0.9@a/b", "10.0.0.9@a@b"])
+def test_a_backend_with_a_bad_name_is_refused(plait: Cli, refused: Callable[..., None], backend: str) -> None:
+    plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24")
+    plait.ok("service", "create", "shop", "--network", "web", "--port", "80")
+    refused("backend", "add", "shop", backend, says="is not a name")
 
 
 def test_a_service_in_a_subnet_of_slaac_is_exported_without_that_address(plait: Cli, tmp_path: Path) -> None:

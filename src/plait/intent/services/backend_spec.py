@@ -11,7 +11,7 @@ from plait.intent.services.service_spec import MAX_PORTS
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
-from plait.model.services import MAX_SLOTS, MAX_WEIGHT, Backend, BackendCheck, Service, ServicePort
+from plait.model.services import MAX_SLOTS, MAX_WEIGHT, NAMED, Backend, BackendCheck, Service, ServicePort
 
 MAX_USES = 32
 """Services and addresses that may use one port: a change of its addresses updates them in one commit."""
@@ -58,6 +58,13 @@ def addresses_in(text: str) -> tuple[str, ...]:
         return () if "/" in text else canonical(text.split(","))
     except Invalid:
         return ()
+
+
+def parse_key(text: str) -> tuple[tuple[str, ...], str]:
+    """Return the addresses and the name in a text like `192.0.2.7@web`, as `addresses_in`. Raises Invalid."""
+    at, named, name = text.partition(NAMED)
+    ips = addresses_in(at)
+    return ips, checks.name(name, "backend") if ips and named else ""
 
 
 def check(spec: BackendSpec) -> None:

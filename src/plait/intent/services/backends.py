@@ -25,7 +25,7 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Network, Port
-from plait.model.services import NAMED, Backend, Declaration, Service, ServicePort
+from plait.model.services import Backend, Declaration, Service, ServicePort, backend_key
 from plait.model.view.packet_path import no_router_on
 from plait.store import keys
 from plait.store.api import Item, KeyAt, PrefixUnchanged, Put
@@ -48,7 +48,7 @@ class _Found(NamedTuple):
     items: Mapping[str, Item]
     unchanged: tuple[KeyAt, ...]
     same_backends: PrefixUnchanged
-    suffix: str = ""
+    own_name: str = ""
 
     @property
     def backends(self) -> list[Backend]:
@@ -56,7 +56,7 @@ class _Found(NamedTuple):
 
     @property
     def name(self) -> str:
-        return self.at.name if isinstance(self.at, Port) else ",".join(self.at) + self.suffix
+        return self.at.name if isinstance(self.at, Port) else backend_key(",".join(self.at), self.own_name)
 
     @property
     def called(self) -> str:
@@ -126,7 +126,7 @@ class Backends(InProject):
                 is_draining=declared is not None,
                 declared=None if declared is None else _newest(declared, backends),
                 ports=ports,
-                name=found.suffix.removeprefix(NAMED),
+                name=found.own_name,
             )
             if backend.needs_schema > 1:
                 await refuse_unreadable(self.store)
@@ -207,12 +207,12 @@ class Backends(InProject):
 
     async def _read(self, service: str, port: str) -> _Found:
         """Raises NotFound, Invalid, Stale."""
-        at, named, name = port.partition(NAMED)
-        if ips := backend_spec.addresses_in(at):
+        ips, name = backend_spec.parse_key(port)
+        if ips:
             of, revision = await self._resolve(Service, service)
             own = await self.store.snapshot(keys.backend.prefix(of.id))
             same = PrefixUnchanged(keys.backend.prefix(of.id), own.revision)
-            found = _Found(of, ips, 0, own.items, (KeyAt(keys.service(of.id), revision),), same, named + name)
+            found = _Found(of, ips, 0, own.items, (KeyAt(keys.service(of.id), revision),), same, name)
             is_address = found.key in found.items or not checks.is_name(port)
             if is_address or not await names.find_all(self.store, Port, self.project, [port]):
                 return found

@@ -15,7 +15,7 @@ from plait.intent import Intent, PortSpec
 from plait.intent.closing import named_groups
 from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
-from plait.intent.services.backend_spec import addresses_in
+from plait.intent.services.backend_spec import parse_key
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
 from plait.manifest.kinds.objects import (
     AnnexFields,
@@ -32,7 +32,7 @@ from plait.manifest.kinds.topology import SubnetObject, canonical_options, find_
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import Group
-from plait.model.services import Backend, HealthCheck, Service, ServicePort
+from plait.model.services import Backend, HealthCheck, Service, ServicePort, backend_key
 from plait.model.topology import span
 from plait.store import keys
 
@@ -254,7 +254,8 @@ def _check_fields(check: HealthCheck | None) -> dict[str, Any]:
 
 
 def _backend_name(text: str) -> str:
-    return ",".join(addresses_in(text)) or table.name(text)
+    ips, name = parse_key(text)
+    return backend_key(",".join(ips), name) or table.name(text)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -279,7 +280,7 @@ class BackendObject(ManifestObject):
 
     def _references(self) -> Iterator[tuple[ObjectKey, str]]:
         yield from super()._references()
-        if not addresses_in(self.port):
+        if not parse_key(self.port)[0]:
             yield ObjectKey(PortObject.kind, self.port), "port"
 
     @property
