@@ -10,6 +10,7 @@ from itertools import islice
 from time import monotonic
 
 from plait.agent.engine import Engine
+from plait.apps import balance
 from plait.apps.security_groups import logs
 from plait.features.dns.resolver.entries import (
     CLIENT,
@@ -216,23 +217,24 @@ def _service(lens: Lens, id: str) -> NamedService | None:
     service = lens.service(id)
     if service is None:
         return None
-    living = [backend for backend in lens.backends(id) if _is_living(lens, backend)]
+    backends = lens.backends(id)
+    unchecked = balance.unchecked_of(lens, service, backends)
+    living = [each for each in backends if _is_living(lens, service, each) and each.key not in unchecked]
+    taking = lens.attended(living, lambda each: each.port)
     return NamedService(
         network=service.network,
         names=names_of_service(service),
         ips=service.ips,
-        backends=tuple(
-            address for backend in lens.attended(living, lambda each: each.port) for address in backend.ips
-        ),
+        backends=tuple(dict.fromkeys(address for backend in taking for address in backend.ips)),
         ports=tuple((str(port.protocol), port.number, port.name) for port in service.ports),
     )
 
 
-def _is_living(lens: Lens, backend: Backend) -> bool:
+def _is_living(lens: Lens, service: Service, backend: Backend) -> bool:
     """Whether it gets new connections: what its host says of it, and whether there still is such a host."""
-    health = lens.backend_health(backend.service, backend.key)
     if backend.port is None:
-        return not backend.is_draining and (health is None or health.is_alive)
+        return not backend.is_draining and balance.is_living(lens, service, backend)
+    health = lens.backend_health(backend.service, backend.key)
     endpoint = lens.endpoint(backend.port)
     if backend.is_draining or endpoint is None or (health is not None and not health.is_alive):
         return False

@@ -26,7 +26,7 @@ from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.policy import Protocol
-from plait.model.services import Affinity, Service, ServicePort
+from plait.model.services import Service, ServicePort
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_objects
@@ -134,7 +134,7 @@ async def _backends(store: Store, service: Service, port: ServicePort, caller: s
 
     Backends by address are left out, because an address is no target.
     """
-    seed = caller if service.affinity is Affinity.CLIENT else random.random()
+    seed = caller if service.is_sticky(port) else random.random()
     # Rendezvous hashing: with affinity, a caller keeps its backend while others are added and removed.
     ranks = {
         random.Random(f"{seed} {each.port.id}").expovariate(each.backend.weight): (each.port, target)

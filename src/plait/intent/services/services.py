@@ -133,7 +133,9 @@ class Services(NamedObjects[Service]):
 
 
 async def _refuse_older_agents(store: Store) -> None:
-    await refuse_older_agents(store, CHOOSES_BACKENDS, "keep a service local")
+    await refuse_older_agents(
+        store, CHOOSES_BACKENDS, "keep a service local, or a client at one backend for a single port"
+    )
 
 
 class _Making:

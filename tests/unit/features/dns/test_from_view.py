@@ -9,7 +9,7 @@ from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
 from plait.model.policy import Protocol
-from plait.model.services import Backend, BackendHealth, Service, ServicePort
+from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
 from plait.model.view.records import Attachment, Change
 
 SERVICE = Service(
@@ -129,6 +129,25 @@ def test_a_backend_by_address_is_a_task_until_it_drains(fed: Feed) -> None:
         machine = Backend(service="s", ips=("192.0.2.7",), slots=(5,), is_draining=is_draining)
         fed.change(Backend, machine.id, machine)
         assert ("192.0.2.7" in backends(fed)) is not is_draining
+
+
+def test_backends_that_share_an_address_are_one_task(fed: Feed) -> None:
+    for slot, name in enumerate("ab", 5):
+        member = Backend(service="s", ips=("192.0.2.7",), slots=(slot,), name=name)
+        fed.change(Backend, member.id, member)
+    assert backends(fed).count("192.0.2.7") == 1
+
+
+def test_a_failed_check_of_an_address_counts_only_while_its_host_lives(fed: Feed) -> None:
+    machine = Backend(service="s", ips=("192.0.2.7",), slots=(5,), health=BackendCheck(Check.TCP))
+    health = BackendHealth(service="s", port=machine.key, host="h2", is_alive=False)
+    fed.change(Backend, machine.id, machine)
+    fed.change(BackendHealth, health.id, health)
+    assert "192.0.2.7" not in backends(fed)
+    fed.change(LiveHost, "h2", None)
+    assert backends(fed) == ("10.0.0.2",), "an unchecked address is the last choice"
+    fed.change(Attachment, "p", None)
+    assert backends(fed) == ("192.0.2.7",)
 
 
 def test_a_backend_on_an_unattended_host_is_a_task_only_if_no_other_one_is(fed: Feed) -> None:
