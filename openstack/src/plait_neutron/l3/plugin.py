@@ -1,10 +1,9 @@
 """The service plugin of routers, loaded as `plait-router` in `service_plugins`."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from importlib.util import find_spec
 from typing import Any
 
-from neutron.api.rpc.agentnotifiers.utils import RPCNotifierHandler
 from neutron.db import (
     dns_db,
     extraroute_db,
@@ -109,9 +108,9 @@ class PlaitRouterPlugin(
         return _EXTENSIONS if directory.get_plugin(plugins.QOS) is None else [*_EXTENSIONS, qos_fip.ALIAS]
 
     @property
-    def l3_rpc_notifier(self) -> RPCNotifierHandler:
+    def l3_rpc_notifier(self) -> "_NoAgents":
         """Return a notifier that sends nothing, because there are no L3 agents."""
-        return RPCNotifierHandler()
+        return _NoAgents()
 
     def get_plugin_type(self) -> str:
         return str(plugins.L3)
@@ -234,3 +233,10 @@ def _refuse_less(request: Row) -> None:
     for attribute, words in _ALWAYS.items():
         if request.get(attribute) is False:
             raise Invalid(f"each router is {words}: leave out '{attribute}'")
+
+
+class _NoAgents:
+    """A notifier whose methods do nothing. Neutron has such a class only since release 28."""
+
+    def __getattr__(self, name: str) -> Callable[..., None]:
+        return lambda *args, **kwargs: None
