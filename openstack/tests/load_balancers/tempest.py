@@ -1,7 +1,8 @@
-"""Octavia's own tests of its API, in a cloud with users: `python -m tests.load_balancers.tempest [REGEX]`.
+"""Octavia's own tests, in a cloud with users: `python -m tests.load_balancers.tempest [REGEX]`.
 
 The options are those of ovn-octavia-provider's job, so a test is skipped if the API refuses its request as
-not implemented. Afterwards Plait must have what Octavia and Neutron have.
+not implemented. The tests of traffic are excluded, because they boot machines with Nova. Afterwards Plait
+must have what Octavia and Neutron have.
 """
 
 import os
@@ -14,10 +15,11 @@ from tests.cloud.keystone import Keystone
 from tests.cloud.octavia import Octavia
 from tests.tempest.__main__ import _configuration
 
-ALL = r"^octavia_tempest_plugin\.tests\.api\.v2\."
+ALL = r"^octavia_tempest_plugin\.tests\.(api|scenario)\.v2\."
+_NEED_NOVA = r"\.test_(ipv6_)?traffic_ops\."
 _INTERVALS = dict.fromkeys(("build_interval", "check_interval", "lb_build_interval"), 0.2)
 _OPTIONS: Options = {
-    # The plugin skips everything without these two, but its tests of the API use neither.
+    # The plugin skips everything without these two, but only its tests of traffic use them.
     "service_available": {"nova": True, "glance": True, "cinder": False, "swift": False, "neutron": True},
     "load_balancer": {
         "provider": "plait",
@@ -51,7 +53,15 @@ def main() -> int:
         known = f"--workspace-path={cloud.lab.directory / 'workspaces.yaml'}"
         subprocess.run([tempest, "init", known, workspace], check=True, stdout=subprocess.DEVNULL)
         keystone.configure("../tempest/etc/tempest.conf", {**_configuration(cloud, keystone), **_OPTIONS})
-        command = [tempest, "run", "--regex", wanted, f"--concurrency={os.cpu_count()}"]
+        command = [
+            tempest,
+            "run",
+            "--regex",
+            wanted,
+            "--exclude-regex",
+            _NEED_NOVA,
+            f"--concurrency={os.cpu_count()}",
+        ]
         status = subprocess.run(command, cwd=workspace, check=False).returncode
         octavia.check()
         cloud.neutron.check()

@@ -12,6 +12,7 @@ import pytest
 
 from plait.diagnose.problems import reported_problems
 from plait.intent import Intent
+from plait.intent.services.service_spec import MAX_PORTS
 from plait.lab.errors import CommandError
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
@@ -227,6 +228,21 @@ def test_a_floating_ip_follows_the_listeners_and_leaves_when_it_is_given_to_a_ma
         wait_for({"a", "b"}, far, public, 80)
         api.delete_ip(floating)
         wait_for({None}, far, public, 80)
+
+
+def test_the_most_listeners_answer_at_a_floating_ip_and_one_more_is_refused(site: Site) -> None:
+    api, numbers = site.cloud.api, range(1, MAX_PORTS + 1)
+    balancer = created(site, *(listener("TCP", each, (site.b.address, 7000)) for each in numbers))
+    floating = api.create_ip(
+        floating_network_id=api.find_network("outside").id, port_id=balancer["vip_port_id"]
+    )
+    with servers(site, 7000):
+        for each in (numbers[0], numbers[-1]):
+            wait_for({"b"}, site.client.namespace, balancer["vip_address"], each)
+            wait_for({"b"}, site.cloud.lab.outside.far, floating.floating_ip_address, each)
+    more = {"loadbalancer_id": balancer["id"], "protocol": "TCP", "protocol_port": MAX_PORTS + 1}
+    assert f"{MAX_PORTS} is the most" in site.octavia.request("POST", "listeners", listener=more).text
+    api.delete_ip(floating)
 
 
 @pytest.mark.parametrize(

@@ -100,9 +100,9 @@ async def test_addresses_and_node_ports_pass_to_other_services_in_one_round(worl
 async def test_a_refused_service_is_removed_and_the_others_stay(world):
     world.apply(web(), web("shop/fine", "10.96.0.81", type="LoadBalancer"), web("shop/far", "10.97.0.1"))
     await world.sync()
-    world.apply(web(ports=[{"name": f"p{each}", "port": each} for each in range(1, 34)]))
+    world.apply(web(ports=[{"name": f"p{each}", "port": each} for each in range(1, 130)]))
     refusals = await world.sync()
-    assert "33 ports" in refusals["Service shop/web"]
+    assert "129 ports" in refusals["Service shop/web"]
     assert "ClusterIP 10.97.0.1 lies outside 10.96.0.0/16" in refusals["Service shop/far"]
     assert "LoadBalancer" in refusals["Service shop/fine"]
     assert [each.name for each in await world.intent.services.list()] == ["fine.shop.svc"]

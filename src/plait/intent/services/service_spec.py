@@ -10,7 +10,8 @@ from plait.model.checks import Invalid
 from plait.model.policy import Protocol
 from plait.model.services import Affinity, Check, HealthCheck, Service, ServicePort
 
-MAX_PORTS = 32
+MAX_PORTS = 128
+"""A client's host has a flow for each port, slot and IP version."""
 MAX_ALIASES = 16
 TASKS = "tasks."
 """Prefix of a service's name that resolves to all of its endpoints."""

@@ -90,7 +90,7 @@ async def test_a_service_in_a_network_whose_endpoints_number_themselves_does_so_
         (spec("web", "n", "80", "80:81"), Invalid, "has port 80/tcp twice"),
         (spec("web", "n", "80=x", "81=X"), Invalid, "two ports called 'x'"),
         (ServiceSpec(name="web", network="n", ports=()), Invalid, "has no port: give one with --port"),
-        (spec("web", "n", *(str(i) for i in range(1, 35))), Invalid, "34 ports: 32 is the most"),
+        (spec("web", "n", *(str(i) for i in range(1, 130))), Invalid, "129 ports: 128 is the most"),
         (spec(health=HealthCheck(Check.UDP)), Invalid, "has no udp port that health check udp could probe"),
         (spec("web", "n", "5/sctp", health=HealthCheck(Check.TCP)), Invalid, "no tcp port"),
     ],
