@@ -78,11 +78,14 @@ _ALWAYS = {dvr.DISTRIBUTED: "distributed", l3_ext_ha_mode.HA_INFO: "highly avail
 
 _CHANGES = (events.AFTER_CREATE, events.AFTER_UPDATE, events.AFTER_DELETE)
 
+_Notifying: Any = getattr(l3_db, "L3NotifierMixin", l3_db.L3_NAT_db_mixin)
+"""The mixin that sends notifications about interfaces. Neutron 29 split it off."""
+
 
 @registry.has_registry_receivers
 class PlaitRouterPlugin(
     base.ServicePluginBase,
-    l3_db.L3NotifierMixin,
+    _Notifying,
     extraroute_db.ExtraRoute_dbonly_mixin,
     l3_extra_gws_db.ExtraGatewaysDbOnlyMixin,
     l3_fip_port_details.Fip_port_details_db_mixin,
