@@ -114,6 +114,20 @@ def test_each_gateway_host_routes_in_what_is_sent_to_the_router(
 
 
 @both
+@pytest.mark.parametrize("by", ["h1", "h2"])
+def test_a_floating_ip_that_is_routed_to_the_router_reaches_its_endpoint(by: str, version: int) -> None:
+    client = of(version, CLIENT)
+    asking = from_outside(OWN_MAC, tcp(client, 4000, of(version, FLOATING), 80))
+    hosts = world(router(by))
+    at, end = hosts.sent(by, UPLINK, asking)
+    if by != C.host:
+        assert isinstance(end, Delivered)
+        assert (end.ofport, end.packet.fields["eth_src"]) == (UPLINK, mac_number(OWN_MAC))
+        at, end = hosts.sent(C.host, UPLINK, end.packet)
+    assert (at, ends_of(arrived(end, C))) == ("h1", ends_of(tcp(client, 4000, address(C, version), 80)))
+
+
+@both
 def test_a_host_without_an_uplink_sends_untranslated_by_a_gateway_host(version: int) -> None:
     asking = from_inside(A, tcp(address(A, version), 4000, of(version, CLIENT), 80))
     by, end = world(routing("h2"), h1=NO_UPLINK).sent("h1", 1, asking)

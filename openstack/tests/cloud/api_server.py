@@ -82,7 +82,7 @@ class ApiServer:
         process = self._journal.process(self.name)
         if process is None:
             raise LabError(f"{self.name} does not run: start it first")
-        process.kill(number)
+        process.kill(number, timeout_s=120)
 
     def _last_lines(self) -> str:
         return self.log.read_text(errors="replace")[-5000:]

@@ -114,11 +114,15 @@ class Cloud:
 
 
 @contextmanager
-def running(name: str) -> Iterator[Cloud]:
-    """Yield a cloud without users: each request may do everything. Its lab is called `name`."""
+def running(name: str, first: Options | None = None) -> Iterator[Cloud]:
+    """Yield a cloud without users: each request may do everything. Its lab is called `name`.
+
+    `first`: Neutron's options that go before all others.
+    """
     with _parts(name) as (lab, database, ear):
         _start_agents(lab, ear)
         neutron = Neutron(lab.directory, lab.journal, _options(lab, database, ear, _without_users(lab)))
+        neutron.override(first or {})
         neutron.migrate()
         neutron.run()
         yield Cloud(lab, database, neutron, ear, neutron.connect())
@@ -137,12 +141,13 @@ def running_on_ovn(name: str) -> Iterator[tuple[Cloud, LabOvn]]:
 
 
 @contextmanager
-def running_with_users(name: str) -> Iterator[tuple[Cloud, Keystone]]:
+def running_with_users(name: str, first: Options | None = None) -> Iterator[tuple[Cloud, Keystone]]:
     """Yield a cloud with Keystone. Its `api` is the administrator's."""
     with _parts(name) as (lab, database, ear):
         _start_agents(lab, ear)
         keystone = Keystone(lab.directory, lab.journal, database.create("keystone"))
         neutron = Neutron(lab.directory, lab.journal, _options(lab, database, ear, keystone.for_neutron))
+        neutron.override(first or {})
         neutron.migrate()
         keystone.run(neutron.url)
         neutron.run()

@@ -10,7 +10,7 @@ from plait.lab.errors import CommandError
 from plait.lab.waiting import wait_until
 from tests.cloud import cloud as clouds
 from tests.cloud.cloud import Cloud
-from tests.cloud.services import load_services
+from tests.cloud.services import with_services
 from tests.server.conftest import network
 
 __all__ = ("network",)
@@ -28,8 +28,7 @@ _COLLECTIONS = (
 
 @pytest.fixture(scope="session")
 def _running() -> Iterator[Cloud]:
-    with clouds.running(f"oss{os.getpid()}") as cloud:
-        load_services(cloud.neutron)
+    with clouds.running(f"oss{os.getpid()}", with_services()) as cloud:
         yield cloud
 
 

@@ -14,18 +14,17 @@ from tests.cloud import cloud as clouds
 from tests.cloud.api_server import BIN, Options
 from tests.cloud.cloud import Cloud
 from tests.cloud.keystone import PASSWORD, Keystone
-from tests.cloud.services import load_services
+from tests.cloud.services import with_services
 
 EXCLUDED = Path(__file__).with_name("excluded.txt")
-_SERVICES = r"tap_as_a_service|sfc\.tests"
+_SERVICES = r"tap_as_a_service|sfc\.tests|neutron_dynamic_routing"
 ALL = rf"^(tempest\.api\.network|neutron_tempest_plugin\.(({_SERVICES})\.)?api)\."
 
 
 def main() -> int:
     """Run the tests, and return tempest's status."""
     wanted = sys.argv[1] if len(sys.argv) > 1 else ALL
-    with clouds.running_with_users(f"tempest{os.getpid()}") as (cloud, keystone):
-        load_services(cloud.neutron)
+    with clouds.running_with_users(f"tempest{os.getpid()}", with_services()) as (cloud, keystone):
         workspace = cloud.lab.directory / "tempest"
         tempest = str(BIN / "tempest")
         # Without the option it would add the workspace to a list in the home directory.

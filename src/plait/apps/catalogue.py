@@ -91,6 +91,7 @@ APPS: tuple[App, ...] = (
     App(74, "host uplink", "network", external.host_uplink),
     App(29, "leaving", "station", snat.endpoint, is_local=True),
     App(30, "floating", "floating", floating_ips.floating),
+    App(141, "floating by router", "floating", floating_ips.by_router),
     App(73, "next hops outside", "router", egress.next_hops),
     App(72, "shared floating", "floating", floating_ips.shared_floating),
     App(118, "floating from inside", "floating", floating_ips.from_inside),

@@ -12,6 +12,11 @@ On each gateway host       as a host's SNAT address (`snat.py`); its ports are f
 On the first that lives    RESOLVE: ARP or ND for it --> ANSWER
 
 So another host takes over when that one is gone, as with the router's own addresses (`gateway_hosts.py`).
+
+The outside may route a floating IP to its router's address, as a BGP speaker announces it.
+
+ENTER      at the router's MAC, on the first gateway host that lives --> ENTER with the floating IP's MAC, or
+           out again to the host that has it; the answers leave there
 """
 
 from collections.abc import Iterator
@@ -23,6 +28,7 @@ from plait.apps.external import from_beside, here_too
 from plait.apps.gateway_hosts import answers, hairpin
 from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
 from plait.apps.qos import through
+from plait.apps.router_rules import CAME_BACK_IN
 from plait.apps.snat import answered, leaving, shared
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
@@ -34,7 +40,7 @@ from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
 from plait.model.qos import TrafficDirection
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, ct, goto, nat
+from plait.wire.openflow.actions import apply, ct, goto, nat, output, resubmit, set_field
 from plait.wire.openflow.oxm import match
 
 
@@ -95,6 +101,26 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     sender = {**port, **prefix_match(floating.address, "src")}
     yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
     yield leaving(sender, mac, bounded=through(lens, id, TrafficDirection.EGRESS))
+
+
+def by_router(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of a gateway host for packets to a floating IP that were sent to its router's MAC."""
+    floating = lens.floating(id)
+    external = None if floating is None else lens.network(floating.network)
+    if floating is None or external is None or (uplink := lens.uplink(external)) is None:
+        return
+    holder = None if floating.router is None else lens.router(floating.router)
+    of_port = () if floating.port_network is None else gateways_on(lens, floating.port_network)
+    for gateway in {each.gateway for each in of_port} if holder is None else filter(None, [holder.gateway]):
+        if gateway.mac is None or gateway.network != external.id or lens.here_is() not in gateway.hosts:
+            continue
+        mac, to_floating = mac_number(gateway.mac), set_field("eth_dst", mac_number(floating.mac))
+        routed = match(**NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst"))
+        if holder is not None or floating_here(lens, id) is not None:
+            yield flow(Table.ENTER, 200, routed, apply(to_floating, resubmit(Table.ENTER)))
+        elif answers(lens, gateway, external):
+            back_out = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
+            yield flow(Table.ENTER, 200, routed, apply(to_floating, back_out))
 
 
 class PublicAddress(NamedTuple):

@@ -421,7 +421,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.ENTER,
         "to which endpoint, by its external address?",
         f"reg0 reg2 reg11 ip_frag eth_src eth_dst {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.ENTER_FIT, Table.LOCAL, Table.L2),
+        (Table.ENTER, Table.ENTER_FIT, Table.LOCAL, Table.L2),
         "drop: no endpoint here has the address",
     ),
     _declare(

@@ -4,7 +4,7 @@ from typing import Any
 
 from neutron.services.portforwarding import constants
 from neutron.services.portforwarding.pf_plugin import PortForwardingPlugin
-from neutron_lib.callbacks import events, registry
+from neutron_lib.callbacks import events, registry, resources
 from neutron_lib.context import Context
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
@@ -55,3 +55,14 @@ class PlaitPortForwardingPlugin(PortForwardingPlugin):
         forwarding = payload.latest_state
         sync.changed("port_forwarding", forwarding.id)
         sync.changed("floatingip", forwarding.floatingip_id)
+        _announce(payload.context, forwarding.floatingip_id)
+
+
+def _announce(context: Context, id: str) -> None:
+    """Let BGP speakers announce or withdraw a floating IP. Neutron changes its router without an event."""
+    if (bgp := directory.get_plugin("bgp")) is None:
+        return
+    for now in directory.get_plugin(plugins.L3).get_floatingips(context.elevated(), filters={"id": [id]}):
+        before = {"router_id": None if now["router_id"] else "former"}
+        change = events.DBEventPayload(context, states=(before, now))
+        bgp.floatingip_update_callback(resources.FLOATING_IP, events.AFTER_UPDATE, None, change)

@@ -20,6 +20,7 @@ from neutron_lib import constants
 from neutron_lib.api.definitions import portbindings
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
+from neutron_lib.plugins import directory
 
 from plait.model.checks import Invalid
 from plait_neutron import sync
@@ -28,7 +29,6 @@ from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.port import DRIVER
 
 _SERVICES = {
-    "bgp_speakers": "BGP speakers",
     "bgpvpns": "BGP VPNs",
     "conntrack_helpers": "conntrack helpers",
     "evpn_l3_instances": "EVPN routers",
@@ -41,11 +41,13 @@ _SERVICES = {
 }
 """By table, because their plugins are not loaded."""
 _OPTIONAL = {
+    "bgp_speakers": ("BGP speakers", "bgp", "bgp"),
     "sfc_port_chains": ("port chains", "port_chain", "plait-sfc"),
     "tap_flows": ("tap flows", "tap_service", "taas"),
     "tap_mirrors": ("tap mirrors", "tap_mirror", "tapmirror"),
 }
-"""By table: the objects that Plait carries out while their kind is registered, and the plugin for that."""
+"""By table: the objects that Plait carries out while this kind or plugin is loaded, and its name in the
+configuration."""
 _RULES = {
     qos.QosMinimumBandwidthRule: "minimum bandwidth",
     qos.QosMinimumPacketRateRule: "minimum packet rate",
@@ -115,6 +117,9 @@ def _routers(session: Any) -> Iterator[str]:
         yield f"router {id}: its default route uses only its first external gateway, without ECMP or BFD"
     for (id,) in session.query(qos.QosRouterGatewayIPPolicyBinding.router_id):
         yield f"router {id}: Plait does not enforce the QoS policy of its gateway"
+    if directory.get_plugin("bgp") is not None:
+        for (id,) in session.query(RouterExtraAttributes.router_id).filter_by(distributed=True):
+            yield f"router {id}: BGP speakers look for the DVR agents of its floating IPs: create it anew"
     for (id,) in session.query(Router.id).filter(Router.flavor_id.is_not(None)):
         yield f"router {id}: Plait routes for it, in place of the driver of its flavor"
 
@@ -131,7 +136,7 @@ def _services(session: Any) -> Iterator[str]:
     missing = {table: (what, "") for table, what in _SERVICES.items()} | {
         table: (what, f": load the service plugin {plugin} as plait-neutron's README shows")
         for table, (what, kind, plugin) in _OPTIONAL.items()
-        if kind not in sync.worker.kinds
+        if kind not in {*sync.worker.kinds, *directory.get_plugins()}
     }
     for table in sorted(missing.keys() & sqlalchemy.inspect(session.connection()).get_table_names()):
         rows = sqlalchemy.select(sqlalchemy.func.count()).select_from(sqlalchemy.table(table))
