@@ -2,6 +2,7 @@
 
 cloud.py      the whole; the others are its parts
 database.py   MariaDB
+tables.py     its empty tables
 neutron.py    Neutron's API servers, configured as the documentation says
 ovn.py        options for the same on OVN
 keystone.py   users

@@ -1,5 +1,6 @@
 """An API server of OpenStack: workers of uwsgi at one port of loopback."""
 
+import os
 import signal
 import socket
 import sys
@@ -12,6 +13,8 @@ from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 
 BIN = Path(sys.executable).parent
+WORKERS = "PLAIT_TEST_WORKERS"
+"""The variable that overrides the number of workers."""
 
 Options = Mapping[str, Mapping[str, object]]
 """A configuration: section -> option -> value."""
@@ -31,7 +34,7 @@ class ApiServer:
         self.log = directory / f"{name}.log"
         self._module = module
         self._journal = journal
-        self._workers = workers
+        self._workers = int(os.environ.get(WORKERS, workers))
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         directory.mkdir()

@@ -8,6 +8,7 @@ from openstack.network.v2._proxy import Proxy
 
 from plait.lab.journal import Journal
 from plait.lab.switch import run
+from tests.cloud import tables
 from tests.cloud.api_server import BIN, ApiServer, Options
 
 DOCUMENTATION = Path(__file__).parents[3] / "docs/how-to/openstack.md"
@@ -25,6 +26,7 @@ class Neutron(ApiServer):
             (self.directory / name).write_text(text)
         self.configure(_OVERRIDES, options)
         self.override({})
+        self._database = str(options["database"]["connection"])
         self._files = (*documented, _OVERRIDES, _FIRST)
 
     def override(self, options: Options) -> None:
@@ -38,7 +40,8 @@ class Neutron(ApiServer):
 
     def migrate(self) -> None:
         """Make the tables."""
-        run([str(BIN / "neutron-db-manage"), *self.config, "upgrade", "heads"], timeout_s=300)
+        command = [str(BIN / "neutron-db-manage"), *self.config, "upgrade", "heads"]
+        tables.create(self._database, lambda: run(command, timeout_s=300))
 
     def run(self) -> None:
         """Start the workers, and wait until they answer."""

@@ -126,6 +126,8 @@ class LabOvn:
         }
         if settings.outside:
             uplink = {"ovn-bridge-mappings": f"{PHYSICAL}:{OUTSIDE_BRIDGE}"}
+            # Without it each host routes into VLANs with the router's MAC, and switches learn that anywhere.
+            uplink["ovn-chassis-mac-mappings"] = f"{PHYSICAL}:02:ee:0c:00:00:{host.index:02x}"
             ids |= uplink | {"ovn-cms-options": "enable-chassis-as-gw"}
         pairs = [f'external_ids:{key}="{value}"' for key, value in ids.items()]
         host.switch.vsctl("set", "open_vswitch", ".", *pairs)
