@@ -149,6 +149,14 @@ def three_hosts() -> Iterator[Lab]:
             others = [other.address for other in lab.hosts.values() if other is not host]
             wait_until(partial(host.has_next_hops, *others), f"{host.name} knows where the others are")
         yield lab
+        assert refused_by_datapaths(lab) == []
+
+
+def refused_by_datapaths(lab: Lab) -> list[str]:
+    """Return the log lines about invalid datapath flows. Their packets pass, but each by an upcall."""
+    logs = (each for host in lab.hosts.values() for each in host.switch.rundir.glob("ovs-vswitchd.log"))
+    lines = (line for log in logs for line in log.read_text(errors="replace").splitlines())
+    return [line for line in lines if re.search(r"failed to put\S* \(Invalid argument\)", line)]
 
 
 @pytest.fixture(scope="session")

@@ -101,6 +101,7 @@ the_tutorial_works() {
     say "the hosts use the kernel's datapath and WireGuard, and the doctor finds nothing"
     on_each "$hosts" 'ovs-appctl dpif/show | grep ^system@; ip -br link show type wireguard | grep .; plait doctor >findings ||
         { cat findings; exit 1; }'
+    on_each "$hosts" '! dmesg | grep "openvswitch: netlink:"'
     on h3 <<<'[ "$(docker exec three busybox ls /sys/class/net | xargs)" = "eth0 lo" ]'
 }
 

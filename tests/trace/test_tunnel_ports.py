@@ -8,10 +8,14 @@ from msgspec.structs import replace
 from tests.trace.scenes.scene import TUNNELS, A, R, S, SceneEndpoint, world
 
 from plait.compile import compile_all
-from plait.flows.flow import Flow
+from plait.flows.flow import Flow, flow_key
+from plait.flows.pipeline import Table
 from plait.flows.trace import Delivered, Sent, Switch
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels
+from plait.wire.openflow.actions import move
+from plait.wire.openflow.oxm import match
+from plait.wire.tunnel_probe import ECHO_MAC
 
 from .test_behaviour import V4, V6, ping
 
@@ -83,3 +87,18 @@ def test_nothing_leaves_for_a_port_that_another_program_has_here() -> None:
 
     assert drop is not None
     assert "is another program's on this host" in drop.reason
+
+
+@pytest.mark.parametrize(
+    ("vtep", "other_vtep", "read"),
+    [("10.9.0.1", "", "4"), ("fd00:9::1", "", "6"), ("198.19.0.1", "fd00:9::1", "46")],
+)
+def test_echoes_read_senders_only_in_the_hosts_own_ip_versions(vtep: str, other_vtep: str, read: str) -> None:
+    """The kernel's datapath refuses a flow that reads both, so only a host with both may have one."""
+    view = world()
+    view.apply([Change(LiveHost, "h1", LiveHost(name="h1", vtep=vtep, other_vtep=other_vtep))])
+    moves = {"4": move("tun_src", "tun_dst", 32), "6": move("tun_ipv6_src", "tun_ipv6_dst", 128)}
+    key = flow_key(Table.CLASSIFY, 110, match(in_port=OWN, tun_id=0, eth_dst=ECHO_MAC))
+
+    returning = compile_all(view).flows[key].instructions
+    assert "".join(version for version, each in moves.items() if each in returning) == read

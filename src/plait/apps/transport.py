@@ -27,7 +27,7 @@ from collections.abc import Iterator
 
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import from_vtep, to_vtep
+from plait.flows.matches import from_vtep, to_vtep, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, TUNNEL_PORT
@@ -39,13 +39,7 @@ from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import ECHO_MAC, MAC, MIN_BYTES
 
 _TO_AGENT = apply(NETWORK.set(UNDERLAY), punt(Punt.TUNNEL_PROBE, ETHERNET_HEADER_BYTES + MIN_BYTES))
-_BACK = apply(
-    move("tun_src", "tun_dst", 32),
-    move("tun_ipv6_src", "tun_ipv6_dst", 128),
-    set_field("eth_dst", MAC),
-    output(IN_PORT),
-)
-"""The addresses of the other family are 0, and stay so."""
+_TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ipv6_dst", 128)}
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -114,11 +108,18 @@ def bfd(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def probes(lens: Lens, id: str) -> Iterator[Flow]:
-    """Two flows for each port into tunnels."""
+    """Two flows for each port into tunnels.
+
+    Echoes read the sender's address only in the IP versions of this host's own addresses. The kernel's
+    datapath refuses a flow that reads both, and logs each packet: "Mixed IPv4 and IPv6 tunnel attributes".
+    """
+    here = lens.here()
+    versions = _TO_SENDER if here is None else sorted({version_of(each) for each in here.vteps})
+    back = apply(*(_TO_SENDER[each] for each in versions), set_field("eth_dst", MAC), output(IN_PORT))
     for transport in Transport:
         for tunnel in lens.tunnels_in(transport):
             yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=MAC), _TO_AGENT)
-            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), _BACK)
+            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), back)
 
 
 def way_to(vtep: str, tunnel: int) -> bytes:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 
 import pytest
-from tests.lab.conftest import lab_name
+from tests.lab.conftest import lab_name, refused_by_datapaths
 from tests.lab.failures.outage import wait_forgotten
 
 from plait.diagnose.status import HostOverview, overview
@@ -65,6 +65,12 @@ def returned_echoes(host: LabHost) -> int:
 def status_of(lab: Lab, name: str) -> HostOverview:
     hosts = lab.frontend.run(lambda intent: overview(intent.store)).hosts
     return next(each for each in hosts if each.state.host.name == name)
+
+
+def test_the_datapath_takes_the_flows_of_echoes(cluster: Lab) -> None:
+    h1 = cluster.host("h1")
+    wait_until(lambda: returned_echoes(h1) >= 8, "echoes are answered", timeout_s=PATIENCE_S)
+    assert refused_by_datapaths(cluster) == []
 
 
 def test_a_silent_host_stays_while_its_agent_denies(cluster: Lab) -> None:
