@@ -75,10 +75,9 @@ def test_a_cut_link_is_blamed_on_its_host(lab: Lab) -> None:
 def test_a_small_mtu_is_measured(lab: Lab) -> None:
     with changed(lab.settings.fabric, "link set h3 mtu 1400", "link set h3 mtu 1500"):
         answer = conducted(lab)
-    assert problems(answer) == [
-        "large packets are lost between h3 and all other hosts in IPv4 and IPv6: "
-        "packets of 1450 bytes do not arrive, those of 1350 do"
-    ]
+    lost = "large packets are lost between h3 and all other hosts in IPv4 and IPv6: packets of 1450 bytes"
+    # Linux may let a frame exceed the MTU of a veth by 4 bytes, for a VLAN tag.
+    assert problems(answer) in ([f"{lost} do not arrive, those of {size} do"] for size in (1350, 1354))
 
 
 def test_a_dropped_tunnel_port_is_named(lab: Lab) -> None:
