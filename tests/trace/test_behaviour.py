@@ -320,3 +320,11 @@ def test_every_drop_has_a_reason_of_its_own() -> None:
             reason = reasons.of_drop(flow.table, flow)
             assert flow.table in (Table.ANSWER, Table.ANSWER_ND) or reason not in general, flow
             assert not reason.startswith("a flow of table"), flow
+
+
+def test_dockers_announcement_of_no_address_is_not_counted_as_lost() -> None:
+    """Docker 28 sends three for each container, which `plait observe` and `plait traffic` must not show."""
+    trace = send(A, packets.arp_request(A.mac, "0.0.0.0", "0.0.0.0"))
+
+    assert not trace.arrivals
+    assert reasons.asks_for_own_address(trace.steps[-1].flow)

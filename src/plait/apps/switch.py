@@ -116,6 +116,8 @@ def _unanswered() -> Iterator[Flow]:
             yield flow(Table.RESOLVE, 55, match(**asker, **question), ask_again)
     for question in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
         yield flow(Table.RESOLVE, 50, match(**question), b"")
+    # Docker 28 announces each container of a plugin's network as 0.0.0.0. That asks for nothing.
+    yield flow(Table.RESOLVE, 121, match(**REQUEST, arp_tpa=0), b"")
 
 
 def _arp_reply() -> Flow:

@@ -108,8 +108,9 @@ def of_drop(table: int, flow: Flow | None) -> str:
 
 
 def asks_for_own_address(flow: Flow) -> bool:
-    """Whether a flow that drops is for an endpoint's check of its own address, which expects no answer."""
-    return flow.table == Table.RESOLVE and bool(decode_match(flow.match).keys() & _ASKS_AS_OWNER)
+    """Whether a flow drops an endpoint's check or announcement of its address, which expect no answer."""
+    fields = decode_match(flow.match) if flow.table == Table.RESOLVE else {}
+    return bool(fields.keys() & _ASKS_AS_OWNER) or fields.get("arp_tpa") == 0
 
 
 def of_punt(userdata: bytes) -> str:
