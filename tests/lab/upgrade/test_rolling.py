@@ -142,15 +142,18 @@ class Cluster:
         return any(mac in flow for host in self.lab.hosts.values() for flow in host.switch.flows())
 
 
+@pytest.fixture
+def lab(encryption: bool) -> Iterator[Lab]:
+    with Lab.up(lab_name(), hosts=3, store="etcd", outside=True, encryption=encryption) as lab:
+        yield lab
+
+
 @pytest.mark.parametrize(
     ("reach", "encryption"), [("watch", False), ("gossip", False), ("evpn", False), ("watch,gossip", True)]
 )
-def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(tmp_path, reach: str, encryption: bool) -> None:
+def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(tmp_path, lab: Lab, reach: str) -> None:
     released = unpack(RELEASED, tmp_path)
-    with (
-        Lab.up(lab_name(), hosts=3, store="etcd", outside=True, encryption=encryption) as lab,
-        ExitStack() as echoes,
-    ):
+    with ExitStack() as echoes:
         if reach == "evpn":
             gobgp.join(lab.hosts.values())
         cluster = Cluster(lab, released, reach)
