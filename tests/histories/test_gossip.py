@@ -241,3 +241,30 @@ def test_one_that_says_much_does_not_delay_one_that_says_little() -> None:
         cluster.run(0.1)
         known = [cluster.known(host, "n").get(("h2", "small")) for host in cluster.living()]
         assert set(known) == {b"%d" % number}
+
+
+@pytest.mark.parametrize(("stalled", "stall_s"), [(("h0",), 8), (("h1", "h2"), 1)], ids=["itself", "others"])
+def test_a_restarted_host_has_all_records_when_a_topic_is_complete_although_agents_stall(
+    stalled: tuple[str, ...], stall_s: float
+) -> None:
+    """Otherwise it withdraws the endpoints of other hosts until their records arrive."""
+    cluster = cluster_of(3, loss=0)
+    for name in ("h1", "h2"):
+        cluster.write(name, "n", "port", b"here")
+    cluster.kill("h0", only_agent=True)
+    restarted, known = cluster.start("h0"), []
+
+    def note(host: Host, events: list[Event]) -> None:
+        if host is restarted and Complete("n") in events:
+            known.append(cluster.known(host, "n"))
+
+    cluster.on_events = note
+    assert cluster.clock.run_until(cluster.clock.now + 1, lambda: "n" in restarted.node.know.topics)
+    cluster.take_part("h0", ["n"])
+    for name in stalled:
+        cluster.kill(name, only_agent=True)
+    cluster.run(stall_s)
+    for name in stalled:
+        cluster.resume(name)
+    cluster.run(5)
+    assert known == [cluster.written["n"]]

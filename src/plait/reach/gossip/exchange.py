@@ -7,6 +7,8 @@
 
 Rule 1: a topic is compared often while it changes, and ever more seldom while all hosts agree.
 Rule 2: changes requested from one host are not requested from another one at once.
+Rule 3: a topic is complete without an answer only after many questions, because a restarted agent then
+withdraws the endpoints that it has not heard of. Time in which this host stalls and asks nothing is no wait.
 """
 
 from collections.abc import Iterator
@@ -38,9 +40,9 @@ class _Pace(msgspec.Struct, gc=False):
 class _Joining(msgspec.Struct, gc=False):
     """A topic whose logs this host does not have yet."""
 
-    began: float
     next_ask: float
     patience_s: float
+    waited_s: float = 0.0
 
 
 class Exchange:
@@ -52,7 +54,7 @@ class Exchange:
         self._random = random
         self._timing = timing
         self._paces: dict[str, _Pace] = {CLUSTER: _Pace(now, timing.compare_low_s)}
-        self._joining: dict[str, _Joining] = {CLUSTER: _Joining(now, now, timing.alone_after_s)}
+        self._joining: dict[str, _Joining] = {CLUSTER: _Joining(now, timing.alone_after_s)}
         self._asked: dict[tuple[str, str], float] = {}
         self.due = now
         """When `tick` has something to do."""
@@ -68,7 +70,7 @@ class Exchange:
         """Take part in a topic, and request its logs."""
         if topic not in self._paces:
             self._paces[topic] = _Pace(now + self._timing.compare_low_s, self._timing.compare_low_s)
-            self._joining[topic] = _Joining(now, now, self._timing.join_patience_s)
+            self._joining[topic] = _Joining(now, self._timing.alone_after_s)
             self.due = now
 
     def leave(self, topic: str) -> None:
@@ -104,18 +106,19 @@ class Exchange:
     def _ask(self, topic: str, joining: _Joining, now: float) -> None:
         """Ask members for the topic. If all members are new, none knows more, and our logs are complete."""
         if topic != CLUSTER and CLUSTER in self._joining:
-            joining.next_ask = joining.began = now + self._timing.ask_again_s
+            joining.next_ask = now + self._timing.ask_again_s
             return
         if topic == CLUSTER:
             asked = self._random.sample(self.seeds, min(len(self.seeds), _ASKED_AT_ONCE))
         else:
             asked = self._know.members.some(topic, _ASKED_AT_ONCE, self._random)
-        if not asked or now >= joining.began + joining.patience_s:
+        if not asked or joining.waited_s >= joining.patience_s:
             self._complete(topic)
             return
         for address in asked:
             self._out.send(address, encode(Ask(topic)))
         joining.next_ask = now + self._timing.ask_again_s
+        joining.waited_s += self._timing.ask_again_s
 
     def _complete(self, topic: str) -> None:
         if self._joining.pop(topic, None) is not None:
