@@ -551,7 +551,7 @@ async def test_a_switch_that_falls_silent_is_lost(tmp_path: Path) -> None:
         writer.close()
 
     async with peer(tmp_path / "silent", talk) as target:
-        switch = await OpenFlowConnection.connect(target, probe_s=0.02)
+        switch = await OpenFlowConnection.connect(target, probe_s=0.5)
         with pytest.raises(SwitchUnavailable, match="silent"):
             await switch.barrier()
         assert [event async for event in switch.events()] == []

@@ -103,7 +103,7 @@ def test_lost_commits_hold_the_hosts_and_a_doubled_address_is_named(kind: str) -
             plait(lab, "port", "create", "rival", "--network", "blue")
             url = lab.settings.agents_store_url
             wait_until(lambda: states(lab, url) == {"h1": "held", "h2": "held"}, "both hold", timeout_s=60)
-            doubled = f"address {lost.v4} of port 'lost' is doubled"
+            doubled = f"address {lost.v4} of port 'lost' is a duplicate"
             wait_until(lambda: doubled in held(lab)["h2"], doubled)
         plait(lab, "store", "accept", "--all")
         plait(lab, "status", "--wait", "60")
