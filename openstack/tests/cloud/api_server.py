@@ -57,6 +57,7 @@ class ApiServer:
                 f"--http-socket=fd://{self._listener.fileno()}",
                 f"--processes={self._workers}",
                 "--threads=8",
+                f"--import={Path(__file__).with_name('tuning.py')}",
                 "--master",
                 "--no-orphans",
                 "--die-on-term",

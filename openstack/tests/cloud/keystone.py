@@ -27,6 +27,7 @@ class Keystone(ApiServer):
                 "database": {"connection": database},
                 "fernet_tokens": keys,
                 "credential": keys,
+                "cache": {"enabled": True, "backend": "dogpile.cache.memory"},
                 # The default takes a second for each new user and each login.
                 "identity": {"password_hash_rounds": 4},
             },

@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import NamedTuple, TypeVar
 from unittest.mock import patch
 
@@ -26,11 +25,6 @@ T = TypeVar("T")
 
 PATIENCE_S = 6
 """How long a difference must last. Only a failing test waits that long."""
-_SERVERS = {
-    WORKERS: "1",
-    "UWSGI_IMPORT": str(Path(__file__).with_name("tuning.py")),
-}
-"""The environment of the API servers."""
 
 
 class Verdict(NamedTuple):
@@ -99,7 +93,7 @@ def _send(side: Side, prober: Prober, probes: Collection[Probe]) -> dict[Probe, 
 @contextmanager
 def running() -> Iterator[Judge]:
     """Yield both clouds, empty."""
-    with patch.dict(os.environ, _SERVERS), ExitStack() as of_ovn, ExitStack() as of_plait:
+    with patch.dict(os.environ, {WORKERS: "1"}), ExitStack() as of_ovn, ExitStack() as of_plait:
         with ThreadPoolExecutor() as pool:
             starting = pool.submit(_on_ovn, of_ovn), pool.submit(_on_plait, of_plait)
         yield Judge(*(each.result() for each in starting))

@@ -1,4 +1,4 @@
-"""Loaded into the API servers of both sides, whose requests take most of the judge's time."""
+"""Loaded into the API servers, whose requests take most of the tests' time."""
 
 import gc
 
