@@ -37,7 +37,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     join_patience_s: float = 0.5
     """How long a new host waits for a member with all logs, if the other members are new as well."""
     alone_after_s: float = 5.0
-    """How long known addresses, or the members of a topic, may be silent before a host begins without them."""
+    """How long known addresses or a topic's members may be silent before a host begins without them."""
     reconnect_s: float = 1.0
     """Between two attempts to reach a host that is dead, or of which only the address is known."""
     forget_s: float = 86400.0
