@@ -255,6 +255,26 @@ def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None
     assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
+def test_a_floating_ip_of_a_subnet_with_two_routers_stays_at_its_router_or_takes_the_gateway(plait) -> None:
+    """Each router is the gateway of one common subnet, so that the order of their ids can't help."""
+    plait.ok("subnet", "set", plait.ok("subnet", "list", "--network", "ext", "-q").out.strip(), "--no-pool")
+    for number, router in enumerate(("one", "two")):
+        plait.ok("router", "create", router)
+        plait.ok("router", "set-gateway", router, "ext", "--via-host", "h1")
+        for place, name in enumerate((f"common-{router}", f"own-{router}"), 1):
+            plait.ok("network", "create", name)
+            plait.ok("subnet", "create", f"10.{place}.{number}.0/24", "--network", name, "--name", name)
+            plait.ok("router", "interface", "add", router, "--network", name)
+            plait.ok("port", "create", name, "--network", name)
+    plait.ok("router", "interface", "add", "two", "common-one", "--address", "10.1.0.9")
+    plait.ok("router", "interface", "add", "one", "common-two", "--address", "10.1.1.9")
+    plait.ok("floating", "create", "--network", "ext", "--name", "f")
+    for router, other in (("one", "two"), ("two", "one")):
+        for number, port in enumerate((f"common-{router}", f"own-{router}", f"common-{other}"), 80):
+            plait.ok("publish", port, str(number), "--address", "f")
+        plait.ok("unpublish", "80-82/tcp")
+
+
 def test_a_port_is_refused_that_a_floating_address_can_not_lead_to(plait, refused) -> None:
     made = plait.ok("floating", "create", "--network", "ext", "--name", "f", "-o", "json").json
     address = made["address"]

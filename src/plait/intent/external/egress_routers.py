@@ -18,7 +18,10 @@ from plait.store.reads import Items, as_read, below, decode_all, read_all, read_
 
 @dataclass(frozen=True, slots=True)
 class EgressRouters:
-    """The routers on the network of a port or a service, by id, and their gateways."""
+    """The routers on the network of a port or a service, and their gateways.
+
+    Of several that lead out, `preferred` counts first, and then the order of `interfaces`.
+    """
 
     thing: Port | Service
     external: Network
@@ -29,6 +32,7 @@ class EgressRouters:
     items: Items
     behind: Sequence[tuple[RouterInterface, str]] = ()
     """The interfaces that the gateway of another router serves, each with that router."""
+    preferred: str | None = None
 
     def has(self, fixed: FixedAddress) -> bool:
         """Whether packets from this address reach the external network, and replies return."""
@@ -47,8 +51,8 @@ class EgressRouters:
 
     def _at(self, fixed: FixedAddress) -> str | None:
         ways = (*((each, each.router) for each in self.interfaces), *self.behind)
-        on_subnet = (router for each, router in ways if each.subnet == fixed.subnet)
-        return next((id for id in on_subnet if self._leads_there(id)), None)
+        leading = [id for each, id in ways if each.subnet == fixed.subnet and self._leads_there(id)]
+        return self.preferred if self.preferred in leading else next(iter(leading), None)
 
     def _leads_there(self, id: str) -> bool:
         router = self.routers.get(id)
@@ -91,8 +95,10 @@ class EgressRouters:
         )
 
 
-async def read_egress_routers(store: Store, thing: Port | Service, external: Network) -> EgressRouters:
-    """Read the current state; in two requests, unless a router there has static routes."""
+async def read_egress_routers(
+    store: Store, thing: Port | Service, external: Network, *, preferred: str | None = None
+) -> EgressRouters:
+    """Read the current state; in two requests, unless the network has several routers or static routes."""
     interfaces = await read_below(store, RouterInterface, keys.router_on_network.prefix(thing.network))
     own = keys.network(thing.network)
     items = await read_all(store, [own, *{keys.router(each.router) for each in interfaces}])
@@ -103,9 +109,11 @@ async def read_egress_routers(store: Store, thing: Port | Service, external: Net
         items = {**items, **await read_all(store, sorted({keys.router(id) for _, id in behind}))}
         routers = {each.id: each for each in decode_all(Router, below(items, keys.ROUTERS))}
     inside = decode(Network, items[own].value) if own in items else None
-    return EgressRouters(
-        thing, external, inside, sorted(interfaces, key=lambda each: each.router), routers, items, behind
-    )
+    # Endpoints answer by their subnet's gateway, so that router comes first.
+    subnets = await read_below(store, Subnet, keys.subnet.prefix(thing.network)) if len(routers) > 1 else ()
+    gateways = {each.gateway for each in subnets}
+    ordered = sorted(interfaces, key=lambda each: (each.address not in gateways, each.router))
+    return EgressRouters(thing, external, inside, ordered, routers, items, behind, preferred)
 
 
 async def shared_address(store: Store, port: Port, inside: str) -> FixedAddress:

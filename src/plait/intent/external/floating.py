@@ -298,6 +298,10 @@ class SharedFloatingIp:
             )
         return found
 
+    async def router_in_use(self) -> str | None:
+        """Return the id of the router through which ports of the address are published."""
+        return self.floating.router if (await uses_of(self.store, self.floating.id)).publications else None
+
     async def held_by(self, router: Router) -> tuple[Sequence[Compare], Sequence[Write]]:
         """Give the address to a router. Raises IntentError if it has no gateway hosts, InUse if ports of the
         address are published through another router."""
@@ -306,8 +310,7 @@ class SharedFloatingIp:
                 f"router {router.name!r} has no gateway hosts, which would have {self.floating.address}",
                 f"'plait router set-gateway {router.name} NETWORK --via-host HOST' names them",
             )
-        uses = await uses_of(self.store, self.floating.id)
-        if uses.publications and self.floating.router != router.id:
+        if await self.router_in_use() not in (None, router.id):
             raise InUse(
                 f"published ports of floating IP {self.floating.address} use another router than "
                 f"{router.name!r}",

@@ -26,7 +26,12 @@ from plait.intent.commit.transactions import (
     plan_deletion,
 )
 from plait.intent.errors import IntentError, NotFound, Taken
-from plait.intent.external.egress_routers import address_of, read_egress_routers, shared_address
+from plait.intent.external.egress_routers import (
+    EgressRouters,
+    address_of,
+    read_egress_routers,
+    shared_address,
+)
 from plait.intent.external.floating import SharedFloatingIp, find_shared_floating
 from plait.intent.lookup import names
 from plait.intent.lookup.known_hosts import known_hosts
@@ -284,11 +289,17 @@ class PublishedPorts(NamedObjects[Publication]):
 
     # -- the target
 
+    async def _egress(
+        self, target: Port | Service, external: Network, at: SharedFloatingIp | None
+    ) -> EgressRouters:
+        in_use = None if at is None else await at.router_in_use()
+        return await read_egress_routers(self.store, target, external, preferred=in_use)
+
     async def _to_port(
         self, ref: str, external: Network, inside: Sequence[str], at: SharedFloatingIp | None
     ) -> _Target:
         port, revision = await self._resolve(Port, ref)
-        way = await read_egress_routers(self.store, port, external)
+        way = await self._egress(port, external, at)
         shared = set(port.shared_ips) - set(port.ips)
         if inside:
             fixed = [
@@ -331,7 +342,7 @@ class PublishedPorts(NamedObjects[Publication]):
                     f"service {service.name!r} has no port {each.inside}/{each.protocol}, but {ports}",
                     f"publish one that it has, like {each.number}:NUMBER/{each.protocol}",
                 )
-        way = await read_egress_routers(self.store, service, external)
+        way = await self._egress(service, external, at)
         out = [each for each in service.addresses if way.has(each)] or list(service.addresses[:1])
         if at is not None:
             out = at.of_family(service, out)
