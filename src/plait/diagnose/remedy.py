@@ -25,8 +25,7 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     group = default if rule is None else rule.group
     name = stored.name_of("group", group)
     if name == CLOSED:
-        cause = "policy of its pod" if denial.port.pod else "labels of its container"
-        return f"'plait status' names the {cause} that can't be followed"
+        return f"no rule opens the port while {denial.port.why_closed}"
     if rule is None and denial.port.pod is not None and name.startswith(KUBERNETES):
         return by_network_policy(denial.port.pod, denial.direction)
     if rule is not None and rule.remote_group is not None and pair_policy(rule) is not None:

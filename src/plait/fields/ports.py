@@ -285,6 +285,5 @@ def _reason(port: Port, status: PortStatus | None, groups: Mapping[str, str], si
     if port.host in silent:
         return f"the agent of host {port.host!r} has not reported{since_text(silent[port.host])}: start it"
     if CLOSED in (groups.get(id) for id in port.groups):
-        cause = "pod's policies" if port.pod else "container's labels"
-        return f"closed, because its {cause} can't be followed: 'plait status' says why"
+        return f"closed, because {port.why_closed}"
     return (status.reason or None) if status is not None else None

@@ -507,6 +507,14 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
             )
 
     @property
+    def why_closed(self) -> str:
+        """The reason for a port in the group `CLOSED`. Neutron's ports without a group are in it, too."""
+        if not (self.pod or self.namespace or self.workload):
+            return "it has no security group"
+        cause = "pod's policies" if self.pod else "container's labels"
+        return f"its {cause} can't be followed: 'plait status' says why"
+
+    @property
     def needs_schema(self) -> int:
         """An agent that does not know `has_unknown_addresses` or `is_bare_metal` would drop such frames."""
         return 5 if self.has_unknown_addresses or self.is_bare_metal else 1

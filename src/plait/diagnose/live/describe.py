@@ -100,8 +100,7 @@ def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
     groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
     state, reason = _condition(lens, port)
     if CLOSED in groups and reason is None:
-        cause = "pod's policies" if port.pod else "container's labels"
-        reason = f"closed, because its {cause} can't be followed: 'plait status' shows why"
+        reason = f"closed, because {port.why_closed}"
     return summaries.PortSummary(
         **identity(port),
         title=port.title or None,

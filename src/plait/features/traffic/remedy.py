@@ -37,10 +37,10 @@ def remedy_of(flow: FlowRow, edge: Edge, directory: Directory, project: str) -> 
     """Return the remedy for a dropped flow. `directory` has the rules of both its ports."""
     if flow["reason"] not in _BY_POLICY:
         return _only("No rule of this project dropped it, so no rule here can allow it.")
-    if flow["group"] == CLOSED:
-        return _only("The labels of its container can't be followed: 'plait status' names them.")
     end = flow["source" if flow["direction"] == Direction.EGRESS else "destination"]
     port = directory.ports.get(end["name"] or "")
+    if flow["group"] == CLOSED:
+        return _only(f"The port is closed, because {port.why_closed}." if port else "The port was closed.")
     if port is not None and port.pod is not None and (flow["group"] or "").startswith(KUBERNETES):
         return _only(
             f"Only {by_network_policy(port.pod, Direction(flow['direction'] or Direction.INGRESS))}."
