@@ -1,7 +1,7 @@
 """Octavia's own tests, in a cloud with users: `python -m tests.load_balancers.tempest [REGEX]`.
 
 The options are those of ovn-octavia-provider's job, so a test is skipped if the API refuses its request as
-not implemented. The tests of traffic are excluded, because they boot machines with Nova. Afterwards Plait
+not implemented. The tests of traffic and of compute flavors are excluded: they need Nova. Afterwards Plait
 must have what Octavia and Neutron have.
 """
 
@@ -16,7 +16,7 @@ from tests.cloud.octavia import Octavia
 from tests.tempest.__main__ import _configuration
 
 ALL = r"^octavia_tempest_plugin\.tests\.(api|scenario)\.v2\."
-_NEED_NOVA = r"\.test_(ipv6_)?traffic_ops\."
+_NEED_NOVA = r"\.test_(ipv6_)?traffic_ops\.|_with_compute_flavor"
 _INTERVALS = dict.fromkeys(("build_interval", "check_interval", "lb_build_interval"), 0.2)
 _OPTIONS: Options = {
     # The plugin skips everything without these two, but only its tests of traffic use them.
