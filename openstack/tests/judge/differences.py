@@ -4,10 +4,22 @@ Each is as narrow as its reason, so that it hides no other fault.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
+from itertools import pairwise
 from typing import NamedTuple
 
 from tests.judge.layout import VLANS, WIRE, Layout, Probe, address, prefix, version_of
-from tests.judge.paths import OUTSIDE, has_snat, is_in, passes_outside, router_of
+from tests.judge.paths import (
+    OUTSIDE,
+    has_snat,
+    holder,
+    is_in,
+    networks_of,
+    next_hop,
+    passes_outside,
+    router_of,
+    way,
+)
 from tests.judge.probes import PORTS, Outcome
 from tests.judge.random_cloud import (
     FLOATING,
@@ -15,12 +27,13 @@ from tests.judge.random_cloud import (
     GATEWAY,
     INSIDE,
     LINK,
-    MACHINES,
     PHYSICAL_ROUTER,
+    PODS,
     ROUTERS,
+    STATELESS,
     VERSIONS,
 )
-from tests.judge.rules import permits, rules_of
+from tests.judge.rules import permits
 
 _ROUTERS = {
     *(address(number, host, each) for number in INSIDE for host in (GATEWAY, LINK) for each in VERSIONS),
@@ -43,36 +56,42 @@ class Case(NamedTuple):
     @property
     def ends(self) -> tuple[tuple[str, str], tuple[str, str]]:
         """The machine and the address at each end; no machine for a router's address."""
-        to, guests = self.probe.destination, self.layout.guests.items()
-        owners = (
-            name for name, guest in guests if to in (each.partition("/")[0] for each in guest.addresses)
-        )
-        return (self.probe.sender, self.probe.source), (
-            next(owners, self.plait.receiver or self.ovn.receiver),
-            to,
-        )
+        probe = self.probe
+        receiver = self.plait.receiver or self.ovn.receiver or holder(self.layout, probe.destination)
+        return (probe.sender, probe.source), (receiver, probe.destination)
+
+    @property
+    def ways(self) -> tuple[list[str], list[str]]:
+        """The way of the probe, and that of its answer if a machine gives it."""
+        (sender, source), (receiver, to) = self.ends
+        return way(self.layout, sender, to), way(self.layout, receiver, source) if receiver else []
+
+    @property
+    def inside_port(self) -> int:
+        return dict(zip(FORWARDED_PORTS, PORTS, strict=True)).get(self.probe.port, self.probe.port)
 
     @property
     def is_permitted(self) -> bool:
         """Whether the rules at both ends permit what Plait delivered. A ping shows no translated source."""
         probe, (_, (receiver, _)) = self.probe, self.ends
-        inside = dict(zip(FORWARDED_PORTS, PORTS, strict=True)).get(probe.port, probe.port)
         sent = permits(self.layout, probe.sender, "egress", probe.destination, probe.protocol, probe.port)
         source = self.plait.source or probe.source
-        return sent and permits(self.layout, receiver, "ingress", source, probe.protocol, inside)
-
-    def admits_group_of(self, machine: str, other: str) -> bool:
-        """Whether a rule of a machine names a group of another one."""
-        own, others = (self.layout.body(each).get("security_groups", ()) for each in (machine, other))
-        rules = rules_of(self.layout)
-        return any(
-            each.get("security_group_id") in own and each.get("remote_group_id") in others for each in rules
-        )
+        return sent and permits(self.layout, receiver, "ingress", source, probe.protocol, self.inside_port)
 
     @property
     def depends_on_remote_group(self) -> bool:
-        (one, _), (other, _) = self.ends
-        return self.admits_group_of(one, other) or self.admits_group_of(other, one)
+        """Whether the probe or its answer is forbidden without the rules that name a group."""
+        (sender, source), (receiver, to) = self.ends
+        things = self.layout.things.items()
+        kept = {name: each for name, each in things if "remote_group_id" not in self.layout.body(name)}
+        others = replace(self.layout, things=kept)
+        answer = [(receiver, "egress", source), (sender, "ingress", to)]
+        # A stateless group judges the answer, too. Its port is not known.
+        return not self._replace(layout=others).is_permitted or any(
+            f"@{STATELESS}" in others.body(machine).get("security_groups", ())
+            and not permits(others, machine, direction, remote, self.probe.protocol, 0)
+            for machine, direction, remote in answer
+        )
 
 
 def _routed_beside_snat(case: Case) -> bool:
@@ -108,21 +127,60 @@ def _fixed_beside_floating(case: Case) -> bool:
 
 def _vlan_beside_forwarding(case: Case) -> bool:
     """OVN passes the same packets as soon as the port forwardings are deleted."""
-    layout, machines = case.layout, [name for name, _ in case.ends]
-    forwardings = (layout.things.get(f"f3-{each}") for each in FORWARDED_PORTS)
+    forwardings = (case.layout.things.get(f"f3-{each}") for each in FORWARDED_PORTS)
     routers = {name.partition(".")[0] for each in forwardings if each for name in each.needs}
-    is_in_vlan = any(MACHINES.get(each) in VLANS and router_of(layout, each) in routers for each in machines)
-    networks = {MACHINES.get(each) for each in machines}
-    is_routed = len(networks & set(INSIDE)) == 2
-    return is_in_vlan and is_routed and case.plait_passes_more and case.is_permitted
+    vlans = {f"n{each}" for router in routers for each in networks_of(case.layout, router) if each in VLANS}
+    is_in_vlan = any(len(each) > 1 and "n0" not in each and not vlans.isdisjoint(each) for each in case.ways)
+    return is_in_vlan and case.plait_passes_more and case.is_permitted
 
 
-def _ping_of_linked_router(case: Case) -> bool:
-    """The request passes the external network, and the reply takes the link between the routers."""
+def _ping_of_second_router(case: Case) -> bool:
+    """Plait answers for the routers that the first one has routes through, on the way of the request."""
     layout, probe = case.layout, case.probe
-    others = (host for name, host in ROUTERS.items() if router_of(layout, probe.sender) not in (name, None))
-    is_other = any(probe.destination == address(0, each, version_of(probe.source)) for each in others)
-    return is_other and "link" in layout.things and case.plait.is_answered
+    first, second = router_of(layout, probe.sender), _router_at(layout, probe.destination)
+    if first is None or second in (first, None):
+        return False
+    if case.plait.is_answered:
+        is_external = is_in(probe.destination, prefix(0, version_of(probe.source)))
+        return is_external or next_hop(layout, second, probe.source)[0] in (0, None)
+    is_neighbour = next_hop(layout, first, probe.destination)[0] in INSIDE
+    return is_neighbour and f"{first}.routes" not in layout.things
+
+
+def _router_at(layout: Layout, own: str) -> str | None:
+    ports = (layout.body(name) for name in layout.things if name.endswith("-port"))
+    owners = {each["ip_address"]: port["description"] for port in ports for each in port["fixed_ips"]}
+    owners |= {address(0, host, version_of(own)): router for router, host in ROUTERS.items()}
+    return owners.get(own)
+
+
+def _inside_source_from_outside(case: Case) -> bool:
+    """The probe or its answer enters a router that has a route for its source to the inside."""
+    (_, source), (_, to) = case.ends
+    return case.plait < case.ovn and any(
+        one == "n0" and next_hop(case.layout, router, own)[0] in INSIDE
+        for passed, own in zip(case.ways, (source, to), strict=True)
+        for one, router in pairwise(passed)
+    )
+
+
+def _one_way_gateway(case: Case) -> bool:
+    """The probe passes both routers, of which only one has its route between the subnet and the gateway."""
+    source, passed = case.probe.source, case.ways[0]
+    if len(passed) != 5 or case.plait != Outcome():
+        return False
+    return "n0" in (passed[0], passed[4]) and next_hop(case.layout, passed[3], source)[1] != passed[1]
+
+
+def _destination_without_pair(case: Case) -> bool:
+    _, (receiver, to) = case.ends
+    port = case.layout.body(receiver)
+    allowed = [
+        each["ip_address"] for key in ("fixed_ips", "allowed_address_pairs") for each in port.get(key, ())
+    ]
+    is_foreign = is_in(to, PODS[version_of(to)][0]) and not any(is_in(to, each) for each in allowed)
+    is_delivered = case.plait[:2] == (False, receiver) and case.ovn == Outcome()
+    return is_foreign and port.get("port_security_enabled", False) and is_delivered and case.is_permitted
 
 
 def _machine_without_port(case: Case) -> bool:
@@ -154,6 +212,10 @@ def _group_across_gateway(case: Case) -> bool:
 def _floating_from_inside(case: Case) -> bool:
     """OVN loses most of these in a lab: they need more recirculations than the userspace datapath allows."""
     is_inside = case.probe.sender not in (*OUTSIDE, WIRE) and case.probe.destination in FLOATING.values()
+    if is_inside and case.plait == Outcome() and case.ovn.source == case.probe.source:
+        _, (receiver, _) = case.ends
+        external = address(0, ROUTERS["r1"], 4)
+        return not permits(case.layout, receiver, "ingress", external, case.probe.protocol, case.inside_port)
     is_same = case.plait[:2] == case.ovn[:2]
     return is_inside and (is_same or case.plait_passes_more) and case.is_permitted
 
@@ -162,7 +224,10 @@ DIFFERENCES: dict[str, Callable[[Case], bool]] = {
     "IPv4 routed to a router with SNAT": _routed_beside_snat,
     "A machine without a port in a router's VLAN": _machine_without_port,
     "Pings of a router": _ping_of_router,
-    "Pings of a linked router's external address": _ping_of_linked_router,
+    "Pings of a second router": _ping_of_second_router,
+    "An inside source that comes from outside": _inside_source_from_outside,
+    "A second router's subnet with a route in one direction": _one_way_gateway,
+    "A destination that port security does not allow": _destination_without_pair,
     "VLANs of a router with port forwarding": _vlan_beside_forwarding,
     "Address pairs in remote groups": _pair_in_remote_group,
     "Remote groups across an external gateway": _group_across_gateway,

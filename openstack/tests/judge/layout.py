@@ -117,6 +117,10 @@ def with_length(address: str) -> str:
     return f"{address}/{64 if ':' in address else 24}"
 
 
+def plain(addresses: tuple[str, ...]) -> list[str]:
+    return [each.partition("/")[0] for each in addresses]
+
+
 def prefix(network: int, version: int) -> str:
     return with_length(address(network, 0, version))
 

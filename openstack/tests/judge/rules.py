@@ -21,11 +21,11 @@ def permits(layout: Layout, machine: str, direction: str, remote: str, protocol:
         and rule.get("protocol", protocol).removeprefix("ipv6-") == protocol
         and rule.get("port_range_min", number) <= number <= rule.get("port_range_max", number)
         and any(ip_address(remote) in ip_network(each) for each in _remotes(layout, rule))
-        for rule in rules_of(layout)
+        for rule in _rules_of(layout)
     )
 
 
-def rules_of(layout: Layout) -> list[Mapping[str, Any]]:
+def _rules_of(layout: Layout) -> list[Mapping[str, Any]]:
     return [layout.body(name) for name, each in layout.things.items() if each.make.path.endswith("-rules")]
 
 

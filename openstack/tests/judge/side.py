@@ -11,10 +11,11 @@ from typing import Any
 from openstack.network.v2.port import Port
 
 from plait.lab import netns
+from plait.lab.host import plait_command
 from plait.lab.outside import BRIDGE, FAR_V4, FAR_V6
 from tests.cloud.cloud import Cloud
 from tests.cloud.machine import Machine
-from tests.judge.layout import FAR, WIRE, Guest, Layout, Probe, Request, address, version_of
+from tests.judge.layout import FAR, WIRE, Guest, Layout, Probe, Request, address, plain, version_of
 from tests.judge.probes import PORTS, Prober
 
 _NAME = re.compile(r"@([\w-]+)")
@@ -72,9 +73,16 @@ class Side:
         assert answer.ok or is_gone, f"{self.cloud.lab.name}: {request}: {answer.status_code} {answer.text}"
         return answer.json() if answer.content else None
 
+    def report(self) -> str:
+        """Return what Plait says of its ports, and the ends of the agents' logs."""
+        hosts = list(self.cloud.lab.hosts.values())
+        ports = hosts[0].run(plait_command(), "-p", "openstack", "port", "list")
+        logs = (line for each in hosts for line in each.agent_log.read_text().splitlines()[-40:])
+        return "\n".join((ports, *logs))
+
     def prober(self) -> Prober:
         """Return a prober of all machines."""
-        addresses = {name: _plain(guest.addresses) for name, guest in self.layout.guests.items()}
+        addresses = {name: plain(guest.addresses) for name, guest in self.layout.guests.items()}
         addresses |= {FAR: [FAR_V4, FAR_V6], WIRE: [address(4, 254, each) for each in (4, 6)]}
         addresses["b2"] = [_BARRIER.destination]
         return Prober(self.namespaces, addresses, _BARRIER)
@@ -132,10 +140,6 @@ class Side:
             }
             self._plug(f"b{number}", self.send(Request("POST", "/ports", {"port": port}))["port"])
             netns.ip_batch(_configuration(Guest((f"{own}/24",))), namespace=self.namespaces[f"b{number}"])
-
-
-def _plain(addresses: tuple[str, ...]) -> list[str]:
-    return [each.partition("/")[0] for each in addresses]
 
 
 def _configuration(guest: Guest) -> list[str]:

@@ -22,7 +22,7 @@ def test_the_same_packets_pass_as_with_ovn(judge: Judge, seed: int) -> None:
     passed = sum(each.is_answered for each in verdict.ovn.values())
     documented = dict(Counter(verdict.explained.values()))
     print(f"seed {seed}: {len(verdict.ovn)} probes, {passed} pass with OVN; differences: {documented}")
-    assert not verdict.unexplained, f"seed {seed}:\n{verdict}"
+    assert not verdict.unexplained, f"seed {seed}:\n{verdict}\n{judge.plait.report()}"
     assert passed, "a cloud in which nothing passes shows nothing"
 
 
