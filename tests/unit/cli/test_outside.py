@@ -230,6 +230,24 @@ def test_a_range_is_published_and_taken_back(plait, refused) -> None:
     assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
+def test_a_bare_number_unpublishes_a_tcp_port_unless_it_is_a_name(plait, refused) -> None:
+    for arguments in (("80",), ("53/udp",), ("81", "--name", "80")):
+        plait.ok("publish", "a", *arguments, "--network", "ext")
+    for left in (["53/udp", "80/tcp"], ["53/udp"]):
+        plait.ok("unpublish", "80")
+        assert [row["published"] for row in plait.ok("published", "list", "-o", "json").json] == left
+    refused("unpublish", "53", says="there is no published port '53'")
+
+
+def test_a_closed_port_without_a_container_blames_no_labels(plait) -> None:
+    plait.ok("group", "create", "plait-closed")
+    plait.ok("port", "set", "a", "--group", "plait-closed")
+    assert (
+        plait.ok("port", "show", "a", "-o", "json").json["reason"]
+        == "closed, because it has no security group"
+    )
+
+
 def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None:
     plait.ok("router", "unset-gateway", "edge")
     plait.ok("router", "set-gateway", "edge", "ext", "--via-host", "h1")

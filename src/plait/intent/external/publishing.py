@@ -429,7 +429,11 @@ class PublishedPorts(NamedObjects[Publication]):
     async def find(self, ref: str) -> tuple[Publication, Revision]:
         """Raises NotFound, and IntentError if several are meant."""
         if "/" not in ref:
-            return await self._resolve(Publication, ref)
+            try:
+                return await self._resolve(Publication, ref)
+            except NotFound:
+                if not ref.isdecimal():  # A bare number is one of TCP, as when it was published.
+                    raise
         meant = await self._published(ref)
         if len(meant) > 1:
             called = ", ".join(each.name for each in sorted((each for each, _ in meant), key=_order))
