@@ -11,10 +11,10 @@ from unittest.mock import patch
 from plait.lab.host import OUTSIDE_BRIDGE
 from plait.lab.outside import BRIDGE
 from plait.lab.waiting import wait_until
+from tests.cloud import checker
 from tests.cloud import cloud as clouds
 from tests.cloud.api_server import WORKERS
 from tests.cloud.cloud import Cloud
-from tests.judge import checker
 from tests.judge.differences import explanation
 from tests.judge.layout import VLANS, WIRE, Layout, Probe, address, with_length
 from tests.judge.probes import Outcome, Prober

@@ -1,10 +1,12 @@
-"""One cloud for all tests. Each finds it empty."""
+"""One cloud for all tests. Each finds it empty, and leaves Plait equal to Neutron."""
 
 import os
 from collections.abc import Callable, Iterator
 
 import pytest
 
+from plait.lab.waiting import wait_until
+from tests.cloud import checker
 from tests.cloud import cloud as clouds
 from tests.cloud.cloud import Cloud
 
@@ -17,10 +19,23 @@ def _running() -> Iterator[Cloud]:
         yield cloud
 
 
+@pytest.fixture(scope="session")
+def _checker(_running: Cloud) -> Iterator[checker.Checker]:
+    with checker.running(_running.neutron.config) as running:
+        yield running
+
+
 @pytest.fixture
-def cloud(_running: Cloud) -> Iterator[Cloud]:
+def cloud(_running: Cloud, _checker: checker.Checker) -> Iterator[Cloud]:
+    def is_equal() -> bool:
+        print(*(found := _checker.differences()), sep="", end="")
+        return not found
+
     yield _running
-    _running.empty()
+    try:
+        wait_until(is_equal, "`sync --check` is empty", timeout_s=60)
+    finally:
+        _running.empty()
 
 
 @pytest.fixture
