@@ -99,15 +99,16 @@ class Octavia(ApiServer):
             "DELETED" if answer.status_code == 404 else answer.json()["loadbalancer"]["provisioning_status"]
         )
 
-    def wait(self, id: str, status: str = "ACTIVE") -> None:
-        wait_until(lambda: self.status(id) == status, f"load balancer {id} is {status}", timeout_s=90)
+    def wait(self, id: str, status: str = "ACTIVE", *, timeout_s: float = 90) -> None:
+        wait_until(lambda: self.status(id) == status, f"load balancer {id} is {status}", timeout_s=timeout_s)
 
     def empty(self) -> None:
         """Delete all load balancers."""
         for each in self.ok("GET", "loadbalancers"):
             self.wait(each["id"])
             self.ok("DELETE", f"loadbalancers/{each['id']}?cascade=true")
-            self.wait(each["id"], "DELETED")
+            # Octavia's time grows with the square of the parts.
+            self.wait(each["id"], "DELETED", timeout_s=90 + 3 * len(each["listeners"]))
 
 
 def listener(

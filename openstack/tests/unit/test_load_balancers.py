@@ -8,7 +8,7 @@ from plait.model.policy import Protocol
 from plait.store.memory import MemoryStore
 from plait_octavia import settle
 from plait_octavia.balancer import Balancer, Listener, Member, Monitor, Pool
-from plait_octavia.statuses import update_of
+from plait_octavia.statuses import in_portions, update_of
 from plait_octavia.wanted import Published, check_of, wanted
 
 MONITOR = Monitor(id="monitor", type="TCP", delay=1, timeout=5)
@@ -99,3 +99,17 @@ async def test_one_write_makes_the_service_equal_after_each_change() -> None:
         assert await settle.write(plait, before) == {}
         assert list((await settle.compare(plait, "lb", each, ())).differences()) == []
     assert await plait.services.list() == []
+
+
+def test_a_large_update_is_reported_in_portions_with_the_load_balancer_last() -> None:
+    update = {
+        kind: [{"id": f"{kind} {each}"} for each in range(count)]
+        for kind, count in (("loadbalancers", 1), ("listeners", 128), ("members", 130), ("pools", 128))
+    }
+    portions = [[each["id"] for some in one.values() for each in some] for one in in_portions(update)]
+    assert max(map(len, portions)) == 8
+    in_order = ("members", "pools", "listeners", "loadbalancers")
+    assert [id for each in portions for id in each] == [
+        each["id"] for kind in in_order for each in update[kind]
+    ]
+    assert list(in_portions({})) == []

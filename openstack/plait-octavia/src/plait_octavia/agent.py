@@ -240,8 +240,9 @@ class Leader:
             return True
         hosts = (each.checked_by for each in (now.state.backends if now.state else ()))
         self._reads[id] = {balancer.port, *(keys.host(each) for each in hosts if each is not None)}
-        if update := statuses.update_of(balancer, now.healthy, left_out, has_failed=id in refused):
-            await asyncio.to_thread(self._report, update)
+        update = statuses.update_of(balancer, now.healthy, left_out, has_failed=id in refused)
+        for portion in statuses.in_portions(update):
+            await asyncio.to_thread(self._report, portion)
         if balancer.is_deleted:
             del self._reads[id]
         return not refused

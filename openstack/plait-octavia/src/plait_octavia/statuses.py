@@ -7,6 +7,9 @@ from plait_octavia.balancer import Balancer, Member, Part, Pool
 ONLINE, OFFLINE, DEGRADED, ERROR = "ONLINE", "OFFLINE", "DEGRADED", "ERROR"
 Update = dict[str, list[dict[str, str]]]
 """As `DriverLibrary.update_loadbalancer_status` takes it."""
+_KINDS = ("members", "healthmonitors", "pools", "listeners", "loadbalancers")
+"""In Octavia's order. The load balancer comes last, because it admits the next request."""
+_AT_ONCE = 8
 
 
 def update_of(
@@ -31,6 +34,20 @@ def update_of(
         if record:
             update.setdefault(kind, []).append({"id": part.id, **record})
     return update
+
+
+def in_portions(update: Update) -> Iterator[Update]:
+    """Split an update, so that Octavia answers within the 30 s that its library waits.
+
+    Octavia reads the whole load balancer for each part that it deletes. It continues after the timeout, so a
+    second attempt would run beside the first.
+    """
+    records = [(kind, each) for kind in _KINDS for each in update.get(kind, ())]
+    for start in range(0, len(records), _AT_ONCE):
+        portion: Update = {}
+        for kind, each in records[start : start + _AT_ONCE]:
+            portion.setdefault(kind, []).append(each)
+        yield portion
 
 
 def _parts(
