@@ -232,7 +232,11 @@ def test_a_floating_ip_follows_the_listeners_and_leaves_when_it_is_given_to_a_ma
 
 def test_the_most_listeners_answer_at_a_floating_ip_and_one_more_is_refused(site: Site) -> None:
     api, numbers = site.cloud.api, range(1, MAX_PORTS + 1)
-    balancer = created(site, *(listener("TCP", each, (site.b.address, 7000)) for each in numbers))
+    # Octavia needs a quarter of an hour to delete a load balancer with a pool for each of them.
+    first, last = (listener("TCP", each, (site.b.address, 7000)) for each in (numbers[0], numbers[-1]))
+    balancer = created(
+        site, first, *({"protocol": "TCP", "protocol_port": each} for each in numbers[1:-1]), last
+    )
     floating = api.create_ip(
         floating_network_id=api.find_network("outside").id, port_id=balancer["vip_port_id"]
     )

@@ -107,7 +107,7 @@ def test_a_large_update_is_reported_in_portions_with_the_load_balancer_last() ->
         for kind, count in (("loadbalancers", 1), ("listeners", 128), ("members", 130), ("pools", 128))
     }
     portions = [[each["id"] for some in one.values() for each in some] for one in in_portions(update)]
-    assert max(map(len, portions)) == 8
+    assert max(map(len, portions)) == 4
     in_order = ("members", "pools", "listeners", "loadbalancers")
     assert [id for each in portions for id in each] == [
         each["id"] for kind in in_order for each in update[kind]

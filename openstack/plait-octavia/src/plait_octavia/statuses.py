@@ -9,7 +9,7 @@ Update = dict[str, list[dict[str, str]]]
 """As `DriverLibrary.update_loadbalancer_status` takes it."""
 _KINDS = ("members", "healthmonitors", "pools", "listeners", "loadbalancers")
 """In Octavia's order. The load balancer comes last, because it admits the next request."""
-_AT_ONCE = 8
+_AT_ONCE = 4
 
 
 def update_of(
