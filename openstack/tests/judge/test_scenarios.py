@@ -293,7 +293,8 @@ def test_a_machine_configures_ipv6_by_itself(judge: Judge, network: int, mode: s
         netns.ip_batch(["link set eth0 down", "link set eth0 up"], namespace=machine.namespace)
         (own,) = (each for each in machine.addresses if ":" in each)
         wait_until(lambda: own in machine.exec("ip", "-6", "address"), f"the machine has {own}")
-        wait_for_answer(machine.namespace, address(5 - network, 11, 6))
+        # OVN advertises the network's other prefix, too, and port security drops an address in that one.
+        machine.exec("ping", "-c1", "-w20", "-I", own, address(5 - network, 11, 6))
 
     follow(judge, layout, steps)
 
