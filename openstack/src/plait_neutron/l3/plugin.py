@@ -30,7 +30,6 @@ from neutron_lib.api.definitions import (
     l3_ext_ha_mode,
     qos_fip,
     router_availability_zone,
-    router_enable_snat,
 )
 from neutron_lib.api.validators.availability_zone import convert_az_string_to_list
 from neutron_lib.callbacks import events, registry, resources
@@ -60,7 +59,6 @@ _EXTENSIONS = [
     extraroute.ALIAS,
     extraroute_atomic.ALIAS,
     l3_ext_gw_mode.ALIAS,
-    router_enable_snat.ALIAS,
     fip_port_details.ALIAS,
     fip_pf_detail.ALIAS,
     floatingip_pools.ALIAS,
@@ -70,8 +68,12 @@ _EXTENSIONS = [
     l3_ext_gw_multihoming.ALIAS,
 ]
 
-if find_spec("neutron.extensions.floatingip_router_writable"):  # Older releases of Neutron lack it.
-    _EXTENSIONS.append("floating-ip-router-writable")
+_NEWER = {
+    "router_enable_snat": "router-enable-snat",
+    "floatingip_router_writable": "floating-ip-router-writable",
+}
+"""The aliases of extensions that older releases of Neutron lack, by their modules."""
+_EXTENSIONS += [alias for module, alias in _NEWER.items() if find_spec(f"neutron.extensions.{module}")]
 
 _ALWAYS = {dvr.DISTRIBUTED: "distributed", l3_ext_ha_mode.HA_INFO: "highly available"}
 """The properties of each router, by their attributes in the API."""
