@@ -116,8 +116,9 @@ class NewManager:
             await starting.start_etcd(self.files, text)
         except MachineError:
             raise MachineError(
-                "etcd has not joined the other managers (see 'journalctl -u etcd'): let them reach "
-                f"{self.address} at TCP port {etcd.PEER_PORT}, without a NAT, then repeat this command"
+                "etcd has not joined the other managers (see 'journalctl -u etcd'): allow TCP port "
+                f"{etcd.PEER_PORT} between all managers, which must reach {self.address} without a NAT, "
+                "then repeat this command"
             ) from None
 
     async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
