@@ -101,9 +101,9 @@ async def test_one_write_makes_the_service_equal_after_each_change() -> None:
     assert await plait.services.list() == []
 
 
-def test_a_large_update_is_reported_in_portions_with_the_load_balancer_last() -> None:
+def test_many_deletions_are_reported_in_portions_with_the_load_balancer_last() -> None:
     update = {
-        kind: [{"id": f"{kind} {each}"} for each in range(count)]
+        kind: [{"id": f"{kind} {each}", "provisioning_status": "DELETED"} for each in range(count)]
         for kind, count in (("loadbalancers", 1), ("listeners", 128), ("members", 130), ("pools", 128))
     }
     portions = [[each["id"] for some in one.values() for each in some] for one in in_portions(update)]
@@ -113,3 +113,8 @@ def test_a_large_update_is_reported_in_portions_with_the_load_balancer_last() ->
         each["id"] for kind in in_order for each in update[kind]
     ]
     assert list(in_portions({})) == []
+
+
+def test_an_update_without_deletions_is_one_request() -> None:
+    update = {"members": [{"id": str(each), "provisioning_status": "ACTIVE"} for each in range(9)]}
+    assert list(in_portions(update)) == [update]

@@ -9,7 +9,7 @@ Update = dict[str, list[dict[str, str]]]
 """As `DriverLibrary.update_loadbalancer_status` takes it."""
 _KINDS = ("members", "healthmonitors", "pools", "listeners", "loadbalancers")
 """In Octavia's order. The load balancer comes last, because it admits the next request."""
-_AT_ONCE = 4
+_DELETIONS_AT_ONCE = 4
 
 
 def update_of(
@@ -37,16 +37,21 @@ def update_of(
 
 
 def in_portions(update: Update) -> Iterator[Update]:
-    """Split an update, so that Octavia answers within the 30 s that its library waits.
+    """Split an update's deletions, so that Octavia answers within the 30 s that its library waits.
 
     Octavia reads the whole load balancer for each part that it deletes. It continues after the timeout, so a
     second attempt would run beside the first.
     """
-    records = [(kind, each) for kind in _KINDS for each in update.get(kind, ())]
-    for start in range(0, len(records), _AT_ONCE):
-        portion: Update = {}
-        for kind, each in records[start : start + _AT_ONCE]:
-            portion.setdefault(kind, []).append(each)
+    portion: Update = {}
+    deletions = 0
+    for kind in _KINDS:
+        for record in update.get(kind, ()):
+            portion.setdefault(kind, []).append(record)
+            deletions += record.get("provisioning_status") == "DELETED"
+            if deletions == _DELETIONS_AT_ONCE:
+                yield portion
+                portion, deletions = {}, 0
+    if portion:
         yield portion
 
 
