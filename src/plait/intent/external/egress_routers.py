@@ -20,7 +20,7 @@ from plait.store.reads import Items, as_read, below, decode_all, read_all, read_
 class EgressRouters:
     """The routers on the network of a port or a service, and their gateways.
 
-    Of several that lead out, `preferred` counts first, and then the order of `interfaces`.
+    If several routers have egress, `preferred` is chosen, or else the first in `interfaces`.
     """
 
     thing: Port | Service
