@@ -11,8 +11,8 @@ from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.net.lent_sockets import ROOM_BYTES
 from plait.net.netlink import has_kernel_datapath
-from plait.net.packet_sockets import ROOM_BYTES
 
 HOST = "h1"
 IN_KERNEL = has_kernel_datapath()

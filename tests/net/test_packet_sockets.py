@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.net.packet_sockets import ROOM_BYTES, SO_RCVBUFFORCE, tune
+from plait.net.lent_sockets import ROOM_BYTES, SO_RCVBUFFORCE
+from plait.net.packet_sockets import tune
 
 ETH_P_ALL = 3
 

@@ -7,15 +7,18 @@ calling thread. Source: wg(8), "show ... dump" and "set"; wireguard-go's README.
 
 import os
 import shutil
+import socket
+import struct
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from time import monotonic, sleep
 
 import msgspec
 
-from plait.net import links
+from plait.net import lent_sockets, links
 from plait.net.sockets import in_use
 
 KERNEL, USERSPACE = "kernel", "wireguard-go"
@@ -28,7 +31,7 @@ _SOCKETS = Path("/var/run/wireguard")
 _AT_ONCE = 5000
 """Peers that fit into the arguments of one call (execve(2): 2 MB)."""
 _TIMEOUT_S = 30
-_FREE_WITHIN_S = 1.0
+_FREE_WITHIN_S = _ANSWERS_WITHIN_S = 1.0
 
 
 class WireguardUnusable(Exception):
@@ -110,6 +113,33 @@ def refuse_taken(port: int, option: str) -> None:
 def kind(device: str) -> str:
     """Return `KERNEL` or `USERSPACE`."""
     return USERSPACE if (_SOCKETS / f"{device}.sock").exists() else KERNEL
+
+
+def enlarge_buffers(*devices: str) -> None:
+    """Enlarge the UDP buffers of those devices that are `wireguard-go`'s, if possible.
+
+    Before 2023 it leaves them at the kernel's default of some 90 packets, so that a pause of the process
+    drops packets that the switch would have kept. It opens new sockets whenever its device comes up.
+    """
+
+    def enlarge(shared: socket.socket) -> None:
+        if shared.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_DGRAM:
+            lent_sockets.enlarge(shared)
+
+    for device in devices:
+        with suppress(OSError):  # The device is the kernel's, or works with its defaults.
+            lent_sockets.borrow(_daemon_of(device), enlarge)
+
+
+def _daemon_of(device: str) -> int:
+    """Return the pid that answers an empty request, or 0. SO_PEERCRED would name the daemon's parent."""
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(_ANSWERS_WITHIN_S)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        client.connect(str(_SOCKETS / f"{device}.sock"))
+        client.sendall(b"set=1\n\n")
+        _, credentials, _, _ = client.recvmsg(64, socket.CMSG_SPACE(12))
+    return next((struct.unpack_from("=i", data)[0] for _, _, data in credentials), 0)
 
 
 def new_key() -> str:

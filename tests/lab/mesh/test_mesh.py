@@ -1,5 +1,6 @@
 """Encrypted hosts: containers reach each other, whatever ends and begins again below them."""
 
+import os
 import re
 import signal
 import socket
@@ -7,6 +8,7 @@ from functools import partial
 
 import pytest
 from tests.lab.failures.restarting import outlived
+from tests.lab.mesh.conftest import PORT
 from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
@@ -22,6 +24,8 @@ from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import wireguard
+from plait.net.lent_sockets import ROOM_BYTES
+from plait.net.sockets import users
 from plait.net.vswitch.types import KERNEL
 
 
@@ -44,6 +48,25 @@ def test_an_agent_that_is_killed_and_starts_again_loses_no_packet(mesh: Lab) -> 
         # After each of them the switch reads its routes anew, and may drop a packet meanwhile.
         with pytest.raises(BlockingIOError):
             changes.recv(4096)
+
+
+def test_a_pause_of_wireguard_go_loses_no_packet_of_a_burst(mesh: Lab) -> None:
+    """The kernel's default buffer has room for some 90 of them."""
+    one, two, _ = mesh.endpoints().values()
+    host = mesh.host("h2")
+    if wireguard.kind(way_of(mesh, host).device) == wireguard.KERNEL:
+        pytest.skip("this kernel has WireGuard")
+    sockets = partial(host.run, "ss", "--udp", "--listening", "--memory", "--no-header", f"sport = {PORT}")
+    wait_until(lambda: sockets().count(f"rb{ROOM_BYTES},") == 2, "both families have the room", timeout_s=15)
+    (pid,) = netns.inside(host.namespace, partial(users, "udp", PORT))
+    pings = Pinger(one.namespace, [two.v4], size_bytes=1300)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        pings.start()
+        wait_until(lambda: pings.sent > 150, "the burst is sent")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert pings.stop(wait_s=10).lost == 0
 
 
 def test_the_largest_packet_that_the_endpoints_have_crosses_in_one_piece(mesh: Lab) -> None:

@@ -126,6 +126,7 @@ class DeviceNamespace:
         until = monotonic() + _LISTENS_WITHIN_S
         while not in_use([port]) and monotonic() < until:
             sleep(0.02)
+        wireguard.enlarge_buffers(self.tunnel)
 
     def _remove_tunnel(self) -> None:
         """Remove the WireGuard device, also one that a killed agent has left in the host's namespace."""

@@ -152,6 +152,8 @@ class Mesh(Part):
                 await self._make(path, mtu_bytes)
                 log.info("the way into the mesh is there", by=self.kind, mtu=mtu_bytes, missing=missing)
             await self._set_peers(path)
+            if self.kind == wireguard.USERSPACE:
+                await to_its_end(partial(wireguard.enlarge_buffers, *path.devices))
             if self._is_unsaved:
                 self._remember()
             self._report(_diversion(path) if missing else "")
