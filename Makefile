@@ -143,6 +143,7 @@ speakers:
 kernel:
 	@scripts/setup $(LAB_TESTS) bgp docker podman qemu kernel
 	@$(AS_ROOT) scripts/kernel $(TESTS)
+	@$(if $(TESTS),,$(AS_ROOT) env KERNEL=yes SUITES=trixie scripts/switches)
 
 # plait-kubernetes with real kubelets (PYTEST_ARGS="-k everyday": some).
 kubernetes:

@@ -8,6 +8,7 @@
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <poll.h>
 #include <signal.h>
 #include <time.h>
 
@@ -18,7 +19,7 @@ static int (*host_gettime)(clockid_t, struct timespec *);
 static int (*host_timer_create)(clockid_t, struct sigevent *, timer_t *);
 static int (*host_timer_settime)(timer_t, int, const struct itimerspec *, struct itimerspec *);
 static int (*host_timer_gettime)(timer_t, struct itimerspec *);
-static int (*host_sigsuspend)(const sigset_t *);
+static int (*host_poll)(struct pollfd *, nfds_t, int);
 
 static long long began, skipped;
 static timer_t timer;
@@ -40,7 +41,7 @@ __attribute__((constructor)) static void begin(void)
     host_timer_create = dlsym(RTLD_NEXT, "timer_create");
     host_timer_settime = dlsym(RTLD_NEXT, "timer_settime");
     host_timer_gettime = dlsym(RTLD_NEXT, "timer_gettime");
-    host_sigsuspend = dlsym(RTLD_NEXT, "sigsuspend");
+    host_poll = dlsym(RTLD_NEXT, "poll");
     began = host_now(CLOCK_MONOTONIC);
 }
 
@@ -64,8 +65,8 @@ int timer_settime(timer_t of, int flags, const struct itimerspec *wanted, struct
     return host_timer_settime(of, flags, &slowed, before);
 }
 
-/* The kernel calls it when it has nothing to do. */
-int sigsuspend(const sigset_t *mask)
+/* The kernel calls it when it has nothing to do, and waits for the timer's signal by a signalfd. */
+int poll(struct pollfd *waited_for, nfds_t count, int timeout_ms)
 {
     struct itimerspec left, never = {0};
     host_timer_gettime(timer, &left);
@@ -74,5 +75,5 @@ int sigsuspend(const sigset_t *mask)
         host_timer_settime(timer, 0, &never, NULL);
         raise(SIGALRM);
     }
-    return host_sigsuspend(mask);
+    return host_poll(waited_for, count, timeout_ms);
 }

@@ -27,7 +27,7 @@ V4, V6 = 28, 48
 
 
 def has_af_xdp() -> bool:
-    """Return whether the kernel was built with AF_XDP; User Mode Linux is not."""
+    """Return whether the kernel was built with AF_XDP."""
     try:
         socket.socket(AF_XDP, socket.SOCK_RAW).close()
     except OSError as error:

@@ -17,7 +17,6 @@ from tests.lab.kubernetes.pods import PATIENCE_S
 
 from plait.lab.errors import CommandError
 from plait.lab.processes import spawn
-from plait.lab.switch import run
 
 _CHECKOUT = Path(__file__).parents[3]
 KERNEL = _CHECKOUT / ".venv/kernel/linux"
@@ -41,8 +40,6 @@ class Machine:
     def boot(self):
         """Start the kernel, and give eth0 the settings of the port."""
         self._write_files()
-        preloaded = str(self.folder / "xstate.so")
-        run(("gcc", "-O2", "-shared", "-fPIC", "-o", preloaded, str(_CHECKOUT / "scripts/uml/xstate.c")))
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.settimeout(SLOWLY_S)
@@ -50,9 +47,9 @@ class Machine:
             command = [
                 "unshare", "--pid", "--fork", "--kill-child",
                 "taskset", "--cpu-list", str(max(os.sched_getaffinity(0))),
-                "env", "TMPDIR=/dev/shm", f"LD_PRELOAD={preloaded}",
-                str(KERNEL), "mem=2G", "root=none", "rootfstype=hostfs", "rootflags=/", "ro", "loglevel=1",
-                f"uml_dir={self.folder}", "eth0=tuntap,{device},{mac}".format(**self.port),
+                "env", "TMPDIR=/dev/shm",
+                str(KERNEL), "mem=2G", "root=none", "rootfstype=hostfs", "ro", "seccomp=auto", "loglevel=1",
+                f"uml_dir={self.folder}", "vec0:transport=tap,ifname={device},mac={mac}".format(**self.port),
                 f"init={_CHECKOUT}/scripts/uml/init", f"CHECKOUT={_CHECKOUT}", f"SHARED={self.folder}",
                 "MACHINE=1", "AGE=0",
                 "ssl=null", "ssl0=null,fd:1", f"ssl1=fd:{theirs.fileno()}", "con=null", "con0=null,fd:2",
@@ -69,6 +66,7 @@ class Machine:
         # The kubeconfig names the cluster's certificate by its path.
         shared = self.cluster.folder
         self.run(f"mkdir -p {shared}; mount -t hostfs -o {shared} none {shared}; hostname {self.name}")
+        self.run("ip link set vec0 name eth0")
         self.run("echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad")
         self.run(f"ip link set eth0 mtu {self.port['mtu_bytes']} up")
         for address in self.port["addresses"]:
