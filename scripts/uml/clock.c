@@ -68,12 +68,12 @@ int timer_settime(timer_t of, int flags, const struct itimerspec *wanted, struct
 /* The kernel calls it when it has nothing to do, and waits for the timer's signal by a signalfd. */
 int poll(struct pollfd *waited_for, nfds_t count, int timeout_ms)
 {
-    struct itimerspec left, never = {0};
+    struct itimerspec left, at_once = {.it_value.tv_nsec = 1};
     host_timer_gettime(timer, &left);
     if (ns(left.it_value)) {
         skipped += ns(left.it_value) / SLOWNESS + 1;
-        host_timer_settime(timer, 0, &never, NULL);
-        raise(SIGALRM);
+        /* raise() would be lost if the timer has just expired: the host drops the signal of a stopped timer. */
+        host_timer_settime(timer, 0, &at_once, NULL);
     }
     return host_poll(waited_for, count, timeout_ms);
 }
