@@ -100,7 +100,7 @@ class PortKind(LimitedKind[PluggedPort]):
         with_pairs = [id for id, row in rows.items() if row.get("allowed_address_pairs")]
         for id, taken in claims.taken(context, with_pairs).items() if with_pairs else ():
             rows[id]["taken"] = dict(taken)
-        served = [id for id, row in rows.items() if row[portbindings.VNIC_TYPE] in bare_metal.VNIC_TYPES]
+        served = [id for id, row in rows.items() if row.get(portbindings.VNIC_TYPE) in bare_metal.VNIC_TYPES]
         for id, host in bare_metal.hosts_of(context, served).items() if served else ():
             rows[id]["served_by"] = host
         places = {id: (parent, vlan) for id, parent, vlan in subports.read(context, ids)}
