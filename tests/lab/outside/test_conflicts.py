@@ -12,9 +12,10 @@ from tests.support.flowwatch import FlowWatch
 from tests.support.outside import forget_neighbours, outside_machine
 from tests.support.traffic.wire import Wire
 
+from plait.agent.api.calls import CallFailed
 from plait.intent import Intent
 from plait.lab import netns
-from plait.lab.host import OUTSIDE_BRIDGE, OUTSIDE_LINK, PHYSICAL, plait_command
+from plait.lab.host import OUTSIDE_BRIDGE, OUTSIDE_LINK, PHYSICAL, LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import BRIDGE, SUBNET_V4, SUBNET_V6
 from plait.lab.pinger import Pinger
@@ -76,6 +77,14 @@ def problems(lab: Lab, host: str = "h1") -> str:
     return str(lab.host(host).ask("status")["components"].get("addresses outside", ""))
 
 
+def troubled(host: LabHost) -> set[str]:
+    """Return the components that are not well; a starting agent has none yet."""
+    try:
+        return {name for name, state in host.ask("status")["components"].items() if state != "ok"}
+    except CallFailed:
+        return set()
+
+
 def wait_named(lab: Lab, *addresses: str, host: str = "h1") -> None:
     wait_until(lambda: all(f"address {each} " in problems(lab, host) for each in addresses), "it is named")
 
@@ -124,7 +133,8 @@ def test_a_host_keeps_its_own_address_when_the_pool_has_it(lab: Lab, office: Net
 
         watch = FlowWatch.start(h1)
         h1.kill_agent()
-        lab.start_agents()
+        h1.start_agent()
+        wait_until(lambda: troubled(h1) == {"addresses outside"}, "all but the conflict is well again")
         wait_named(lab, V4, V6)
         assert watch.stop() == []
         assert claimants(lab, wire, V4, V6) == {mac}

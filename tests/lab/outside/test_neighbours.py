@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from tests.lab.outside.ways import Inside, wait_leads_out
+from tests.lab.policy.conftest import obeyed
 from tests.support.outside import add_gateway_address, outside_machine, remove_gateway_address
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
@@ -89,6 +90,7 @@ def test_a_neighbour_that_says_it_has_another_mac_is_followed(lab: Lab, a: Endpo
                 lambda mac=mac: macs(host).get("cb007101") == macs(host).get("00000001") == mac,
                 f"the gateway is at {mac}",
             )
+            obeyed(lab, host.name)
             for address in (FAR_V4, FAR_V6):
                 assert a.ping(address, count=1).lost == 0
     finally:
