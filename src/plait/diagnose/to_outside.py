@@ -2,7 +2,8 @@
 
 a floating IP        its port's packets leave as it, by their own host
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
-other routed ones    IPv4, and IPv6 that its own host can't send: as they are, by a gateway host
+other routed ones    IPv4, and IPv6 that its own host can't send: as they are, by a gateway host; but
+                     IPv4 to a floating IP that leads back inside as the router
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
 the host uplink      as its host's own address
@@ -80,6 +81,9 @@ def leave(
         way = (sender.host or "", "", "", reason)
     elif _is_translated_to_ours(stored, gateway, sender, source, target):
         way = _by_own_host(stored, sender, external, source)
+    elif gateway.routes_v4 and _is_hairpin(stored, router, gateway, target):
+        way = _by_gateway_host(stored, gateway, router, sender, source)
+        leaving = replace(leaving, note=_uncertainty(stored, gateway, router, sender))
     elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
         host, _, _, reason = _by_gateway_host(stored, gateway, router, sender, source)
         way = (host, source, _ROUTED, reason)
@@ -179,6 +183,17 @@ def _is_translated_to_ours(
     if ":" not in source or not gateway.is_routed(source) or not _is_ours(stored, external, target):
         return False
     return not gateway.hosts or not _by_own_host(stored, sender, external, source)[-1]
+
+
+def _is_hairpin(stored: Stored, router: Router, gateway: RouterGateway, target: str) -> bool:
+    """Whether the target is a floating IPv4 address that leads into the router's own networks."""
+    floating = (each for each in stored.floating.values() if each.network == gateway.network)
+    if ":" in target or (found := next((each for each in floating if each.address == target), None)) is None:
+        return False
+    topology = topology_of(stored)
+    behind = () if found.router is None else topology.served_by(found.router)
+    networks = {found.port_network, *(each.network for each in behind)}
+    return any(each.network in networks for each in topology.answers_for(router.id))
 
 
 def _needs_gateway_host(

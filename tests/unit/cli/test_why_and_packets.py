@@ -156,6 +156,18 @@ def test_a_forwarded_source_leaves_by_gateway_hosts_when_it_has_a_route(world) -
     assert "route 10.244.1.0/24 of router 'r'" in may_pass(world, "--from-outside", CLIENT, "10.244.1.5")[1]
 
 
+@pytest.mark.parametrize("receiver", ["b", "c", "forwarded"])
+def test_a_router_without_snat_translates_connections_to_its_own_floating_ips(world, receiver) -> None:
+    own, floating = "203.0.113.60", "203.0.113.50"
+    set_gateway(world, "--via-host", "h1", "--no-snat", "--address", own)
+    assigned = () if receiver == "forwarded" else ("--port", receiver)
+    world.ok("floating", "create", "--network", "wan", "--address", floating, *assigned)
+    if not assigned:
+        world.ok("publish", "c", "80", "--address", floating)
+    assert passes(world, "a", floating, "--port", "80")[0]["there"]["outside"]["as"] == own
+    assert may_pass(world, "a", CLIENT)[0]["there"]["outside"]["as"] == port_of(world, "a").ips[0]
+
+
 def test_a_route_by_a_machine_outside_wins_over_a_shorter_one_inside(world) -> None:
     world.ok("router", "route", "add", "r", "198.0.0.0/8", "--next-hop", port_of(world, "c").ips[0])
     world.ok("router", "route", "add", "r", "198.51.100.0/24", "--next-hop", "203.0.113.2")
