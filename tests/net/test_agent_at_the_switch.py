@@ -362,7 +362,7 @@ async def test_a_port_that_leaves_takes_the_connections_of_both_of_its_zones_alo
         asked = iter([{FlushConnections(2), FlushConnections(0x4002)}])
         # The second one is wanted again as soon as deleting begins.
         refused = await Conntrack(
-            host.engine, LocalSwitch(host.switch.target, f"unix:{host.control}")
+            host.engine, LocalSwitch(host.switch.target, f"unix:{host.control}"), None
         ).delete(lambda: next(asked, {FlushConnections(2)}))
         assert not refused
         assert connections() == {0x4002}

@@ -359,12 +359,12 @@ async def test_the_kernel_deletes_connections_of_every_protocol(bridge: Bridge) 
             await switch.packet_out(packet, ct(commit=True, zone=zone))
     await switch.barrier()
     gone = FlushConnections(7, original=OneWay("10.0.0.1", "10.0.0.2"))
-    assert inside(bridge.ovs.namespace, lambda: conntrack.delete([gone])) > 0
+    assert inside(bridge.ovs.namespace, lambda: conntrack.delete(conntrack.find([gone]))) > 0
     left = bridge.ovs.appctl("dpctl/dump-conntrack", "zone=7")
     assert ("10.0.0.2" in left, "10.0.0.3" in left, "fd00::2" in left) == (False, True, True)
     assert len(bridge.ovs.appctl("dpctl/dump-conntrack", "zone=8").splitlines()) == len(packets)
     everywhere = FlushConnections(None, protocol=17, reply=OneWay("fd00::2", src_port=80))
-    assert inside(bridge.ovs.namespace, lambda: conntrack.delete([everywhere])) == 2
+    assert inside(bridge.ovs.namespace, lambda: conntrack.delete(conntrack.find([everywhere]))) == 2
     assert await switch.send([FlushZone(7), FlushZone(8)]) == []
 
 

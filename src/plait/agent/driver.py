@@ -188,7 +188,7 @@ class Driver:
             tunnels=tunnels,
             on_bridge=self._appear,
         )
-        conntrack = Conntrack(engine, access, parts)
+        conntrack = Conntrack(engine, access, self.rundir, parts)
         parts.add(
             self._database, FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
         )

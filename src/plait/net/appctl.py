@@ -59,6 +59,12 @@ async def appctl(target: str | Path, command: str, *args: str, timeout_s: float 
     return str(reply.result or "")
 
 
+async def revalidated(target: str | Path) -> None:
+    """Wait until the datapath's cached flows agree with the switch's flows. Raises as `appctl` does."""
+    for _ in range(2):  # The first round may have begun before the change.
+        await appctl(target, "revalidator/wait")
+
+
 async def _reply(reader: asyncio.StreamReader, command: str) -> Reply:
     splitter = Splitter()
     while data := await reader.read(_READ_BYTES):

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import NamedTuple, NewType
 
 from plait.net.netlink_messages import DUMP, ask, attribute, attributes
 from plait.wire.openflow.mods import FlushConnections, OneWay
@@ -26,6 +26,8 @@ _NUMBER, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3  # CTA_PROTO_*
 _KIND = 0x3FFF
 """The bits of an attribute's type that name it; the others are flags."""
 
+Name = NewType("Name", bytes)
+"""Names one connection by its id, and so no later one with the same addresses and ports."""
 Field = tuple[int, int, bytes]
 """One field of one direction: the part of the tuple that has it, its type there, its value."""
 
@@ -49,46 +51,52 @@ class Connection(NamedTuple):
     reply_destination: str
 
 
-def delete(connections: Iterable[FlushConnections]) -> int:
-    """Delete all connections of this network namespace that match one of these; return their number.
+def find(connections: Iterable[FlushConnections]) -> dict[Name, set[FlushConnections]]:
+    """Return the connections of this network namespace that match some of these, and which they match.
 
-    Those of zone 0 stay: they are the host's own. Reads the whole table, which blocks: for a thread. Raises
-    OSError (EPERM without CAP_NET_ADMIN).
+    Those of zone 0 are left out: they are the host's own. Reads the whole table, which blocks: for a thread.
+    Raises OSError (EPERM without CAP_NET_ADMIN).
     """
-    wanted = [_wanted(each) for each in connections]
-    deleted = 0
+    wanted = {each: _wanted(each) for each in connections}
+    matched = {}
     for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES)):
         # Cheaper than to decode all of it: most connections are in other zones.
-        candidates = [each for each in wanted if each.zone is None or each.zone in body]
+        candidates = [(key, each) for key, each in wanted.items() if each.zone is None or each.zone in body]
         if not candidates:
             continue
         found = {kind & _KIND: (kind, value) for kind, value in attributes(body[_GENERIC_BYTES:])}
         if _ZONE not in found:
-            continue  # Zone 0: the host's own connections.
+            continue
         original, reply = _fields(found[_ORIGINAL][1]), _fields(found[_REPLY][1])
-        if any(each.original <= original and each.reply <= reply for each in candidates):
-            deleted += _delete(body, found)
+        if keys := {key for key, each in candidates if each.original <= original and each.reply <= reply}:
+            matched[_name(body, found)] = keys
+    return matched
+
+
+def delete(names: Iterable[Name]) -> int:
+    """Delete connections; return the number of those that had not expired. Blocks and raises as `find`."""
+    deleted = 0
+    for name in names:
+        with suppress(FileNotFoundError):
+            for _ in ask(_NETLINK_NETFILTER, _DELETE, _ACKNOWLEDGE, name):
+                pass
+            deleted += 1
     return deleted
 
 
 def delete_of_host(is_stale: Callable[[Connection], bool]) -> int:
-    """Delete the stale connections of zone 0; return their number. Blocks and raises as `delete` does."""
+    """Delete the stale connections of zone 0; return their number. Blocks and raises as `find` does."""
     deleted = 0
     for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES)):
         found = {kind & _KIND: (kind, value) for kind, value in attributes(body[_GENERIC_BYTES:])}
         if _ZONE not in found and is_stale(_connection(found[_ORIGINAL][1], found[_REPLY][1])):
-            deleted += _delete(body, found)
+            deleted += delete([_name(body, found)])
     return deleted
 
 
-def _delete(body: bytes, found: dict[int, tuple[int, bytes]]) -> bool:
-    """Delete a connection that the kernel has listed; return False if it has expired since."""
-    name = b"".join(attribute(*found[kind]) for kind in (_ORIGINAL, _ZONE, _ID) if kind in found)
-    with suppress(FileNotFoundError):
-        for _ in ask(_NETLINK_NETFILTER, _DELETE, _ACKNOWLEDGE, body[:_GENERIC_BYTES] + name):
-            pass
-        return True
-    return False
+def _name(body: bytes, found: dict[int, tuple[int, bytes]]) -> Name:
+    parts = (attribute(*found[kind]) for kind in (_ORIGINAL, _ZONE, _ID) if kind in found)
+    return Name(body[:_GENERIC_BYTES] + b"".join(parts))
 
 
 def _connection(original: bytes, reply: bytes) -> Connection:
@@ -108,7 +116,7 @@ def _connection(original: bytes, reply: bytes) -> Connection:
 
 
 def count_by_zone() -> Counter[int]:
-    """Return the number of connections in each zone but 0. Blocks and raises as `delete` does."""
+    """Return the number of connections in each zone but 0. Blocks and raises as `find` does."""
     counts = Counter[int]()
     for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES)):
         zone = next((value for kind, value in attributes(body[_GENERIC_BYTES:]) if kind == _ZONE), None)

@@ -20,7 +20,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import AddressGroup, Group
 from plait.model.view.records import Key
-from plait.net.appctl import AppctlError, appctl
+from plait.net.appctl import AppctlError, revalidated
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
 from plait.retry import Retry
@@ -119,5 +119,4 @@ class BarrierReport(Part):
         """Wait until the switch has checked the kernel's cached flows, which the agent does not flush."""
         here = self._engine.view.get(LiveHost, self._engine.view.host)
         if self._rundir is not None and (here is None or here.datapath != USERSPACE):
-            for _ in range(2):  # The first round may have begun before the change.
-                await appctl(self._rundir, "revalidator/wait")
+            await revalidated(self._rundir)

@@ -9,6 +9,7 @@ expire in half a minute.
 """
 
 import asyncio
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from pathlib import Path
@@ -23,7 +24,7 @@ from plait.model.entities import LiveHost
 from plait.model.view.records import Attachment, Change, Number
 from plait.model.view.view import ZONE
 from plait.net import conntrack
-from plait.net.appctl import AppctlError, appctl
+from plait.net.appctl import AppctlError, appctl, revalidated
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchUnavailable
 from plait.net.stream import Unreachable
@@ -36,6 +37,8 @@ log = structlog.get_logger("plait.connections")
 _KERNEL = Path("/proc/sys/net/netfilter")
 KERNEL_PASSES_MAX = 20
 KERNEL_PAUSE_S = 0.05
+FEW_CACHED_FLOWS = 1000
+"""The switch revalidates so many within a few milliseconds. Waiting for that would take up to a second."""
 PASSES = 8
 """Open vSwitch 3.1 skips about every second connection that it is to delete, because it deletes them while it
 walks through them: of 300 there are 127, 63, 29, 11, 3 left. So many passes leave one of 256, which ages; no
@@ -51,9 +54,15 @@ takes long: connections that are wanted again meanwhile are left alone."""
 
 
 class Conntrack:
-    """The connection tracker of this host's switch. `parts` are notified after connections were deleted."""
+    """The connection tracker of this host's switch. `parts` are notified after connections were deleted.
 
-    def __init__(self, engine: Engine, access: SwitchAccess, parts: Iterable[Part] = ()) -> None:
+    `rundir`: the switch's run directory; None if the switch and its kernel are on another machine.
+    """
+
+    def __init__(
+        self, engine: Engine, access: SwitchAccess, rundir: str | None, parts: Iterable[Part] = ()
+    ) -> None:
+        self._rundir = rundir
         self._engine = engine
         self._access = access
         self._parts = parts
@@ -61,7 +70,8 @@ class Conntrack:
     async def delete(self, gone: Gone) -> Sequence[ModError]:
         """Delete connections; return the switch's refusals. Raises SwitchUnavailable."""
         here = self._engine.view.get(LiveHost, self._engine.view.host)
-        if here is not None and here.datapath == KERNEL and self._access.is_local:
+        if here is not None and here.datapath == KERNEL and self._rundir is not None:
+            await _outlast_large_cache(self._rundir)
             try:
                 await _delete_in_kernel(gone)
                 return ()
@@ -86,10 +96,22 @@ async def conntrack_room(rundir: str, *, is_userspace: bool) -> tuple[int, int] 
     return None
 
 
+async def _outlast_large_cache(rundir: str) -> None:
+    """Wait for the revalidators if the kernel has so many cached flows that they would outlast the passes."""
+    with suppress(AppctlError, Unreachable):
+        counts = re.findall(r"flows *: \(current (\d+)\)", await appctl(rundir, "upcall/show"))
+        if sum(map(int, counts)) > FEW_CACHED_FLOWS:
+            await revalidated(rundir)
+
+
 async def _delete_in_kernel(gone: Gone) -> None:
     """Delete until none is found. Raises OSError."""
     for _ in range(KERNEL_PASSES_MAX):
-        if not await asyncio.to_thread(conntrack.delete, tuple(gone())):
+        found = await asyncio.to_thread(conntrack.find, tuple(gone()))
+        # Reading a large table takes long. A backend that has returned meanwhile has new connections in it.
+        still = gone()
+        names = [name for name, matched in found.items() if not still.isdisjoint(matched)]
+        if not names or not await asyncio.to_thread(conntrack.delete, names):
             return
         await asyncio.sleep(KERNEL_PAUSE_S)
 
