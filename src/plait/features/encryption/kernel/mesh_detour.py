@@ -36,8 +36,9 @@ _LOOSE = "2"
 
 
 def make(path: MeshPath, mtu_bytes: int) -> None:
-    """Make the device if it is missing."""
+    """Make the device if it is missing. A former one may have left its rules, which name its port."""
     if not links.exists(path.detour, path.place):
+        run("nft", f"delete table {path.detour_table}", may_fail=True)
         mesh_path.make_device(path, path.detour, key="", port=_free_port(), mtu_bytes=mtu_bytes)
 
 
