@@ -400,7 +400,8 @@ async def test_packets_that_nobody_reads_are_lost_and_no_events_with_them(bridge
     assert await switch.commit([flow(1, apply(controller(userdata=b"why")))]) == []
     for _ in range(PACKETS_MAX + 500):
         await switch.packet_out(FRAME, resubmit(0), in_port=4)
-    await switch.barrier()
+        # The kernel returns them by a socket, which a burst would overflow.
+        await switch.barrier()
     assert await other.commit([flow(1, eth_type=0x0800, ipv4_dst=1)]) == []
     await switch.barrier()
 

@@ -258,9 +258,9 @@ async def test_a_device_that_is_missing_is_a_problem_until_it_comes(switch: Any,
     switch.ip("link", "del", "va")
     await until(changes, lambda: bool(vswitch.problems()))
     assert vswitch.attachments() == {}
-    # The kernel's datapath removes the port itself, so Open vSwitch only misses the device.
-    reason = "No such device" if DATAPATH == KERNEL else "was deleted"
-    assert reason in vswitch.problems()[0].reason
+    # If the kernel's datapath has removed the port first, Open vSwitch only misses the device.
+    reason = vswitch.problems()[0].reason
+    assert "was deleted" in reason or (DATAPATH == KERNEL and "No such device" in reason)
 
 
 async def test_a_device_exchanged_for_one_of_the_same_name_carries_packets(
