@@ -155,6 +155,12 @@ async def test_flows_that_somebody_changes_while_the_switch_answers_a_dump_are_p
         await until(lambda: OpenFlowConnection.dump_groups is dump_groups and host.flows() == wanted)
 
 
+async def test_a_host_is_not_well_before_its_switch_has_the_flows(host: Host) -> None:
+    assert host.states["switch flows"] == "starting"
+    async with host.running():
+        assert host.states["switch flows"] == "ok"
+
+
 @pytest.mark.slow
 async def test_groups_and_flows_that_somebody_deletes_one_after_the_other_are_put_back(host: Host) -> None:
     async with host.running():

@@ -13,7 +13,6 @@ from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import Part, Turn
 from plait.agent.report.presence import HostClaim
-from plait.agent.switch import flows
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
@@ -107,7 +106,6 @@ class DrivenHost:
             extensions=[self._neighbours, *PARTS, self._frontends],
             tenure=self._tenure,
         )
-        driver.engine.components.set(flows.COMPONENT, "not compared yet")
         async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
             saving = tasks.create_task(memory.run())
             await driver.run()

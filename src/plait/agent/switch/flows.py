@@ -16,6 +16,7 @@ from typing import TypeGuard
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.faults import STARTING
 from plait.agent.part import Part, Parts
 from plait.agent.switch.access import SwitchAccess, SwitchLink, why_not
 from plait.compile import COOKIE_MARK, Touched
@@ -73,6 +74,7 @@ class FlowProgramming(Part):
         self._foreign: list[tuple[str, Flow]] = []
         self._since_dump: list[ForeignFlowChange] | None = None
         self.repaired = 0
+        engine.components.set(COMPONENT, STARTING)
 
     async def run(self) -> None:
         """Run for ever, through restarts of the switch."""
