@@ -48,9 +48,9 @@ _numbers = count(10)
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """Two hosts on etcd, each with a filtered port in the network `near`."""
+    """Two hosts on etcd, each with a filtered port in the network `near`, and with the fast path."""
     require("strace")
-    with Lab.up(lab_name(), hosts=2, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=2, store="etcd", userspace=True) as lab:
         lab.start_agents()
         lab.frontend.run(lambda intent: intent.groups.create("all"))
         for network in ("near", "new"):

@@ -225,7 +225,7 @@ def test_ports_are_read_by_packet_sockets_when_the_switch_lacks_support(
 
 @pytest.mark.slow
 def test_ports_whose_mtu_is_too_large_are_refused_and_those_that_stand_carry_on() -> None:
-    with Lab.up(lab_name(), hosts=1, underlay_mtu_bytes=9000) as lab:
+    with Lab.up(lab_name(), hosts=1, underlay_mtu_bytes=9000, userspace=True) as lab:
         lab.start_agents()
         lab.network("blue", "10.0.0.0/24")
         one, two = (lab.endpoint(name, network="blue", host="h1") for name in ("one", "two"))

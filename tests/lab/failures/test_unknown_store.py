@@ -74,19 +74,21 @@ def is_in_step(host: LabHost) -> bool:
     return audit["flows"] > 0 and not audit["pending"] and not audit["differences"]
 
 
-def plait(lab: Lab, *arguments: str, code: int = 0) -> str:
+def plait(lab: Lab, *arguments: str, codes: tuple[int, ...] = (0,)) -> str:
     """A command on host h1."""
     host = lab.host("h1")
     command = ["ip", "netns", "exec", host.namespace, plait_command(), *arguments]
     done = subprocess.run(command, env=host.env, capture_output=True, text=True, check=False)
-    assert done.returncode == code, done.stdout + done.stderr
+    assert done.returncode in codes, done.stdout + done.stderr
     return done.stdout + done.stderr
 
 
 def held(lab: Lab) -> dict[str, str]:
     """The hosts that do not follow the store, and why, as `plait status` tells it."""
-    hosts = json.loads(plait(lab, "status", "-o", "json", code=3))["hosts"]
-    return {host["host"]: " ".join(host["problems"]) for host in hosts if host["state"] == "held"}
+    status = json.loads(plait(lab, "status", "-o", "json", codes=(0, 3)))
+    found = {each["host"]: " ".join(each["problems"]) for each in status["hosts"] if each["state"] == "held"}
+    assert not (found and status["well"])
+    return found
 
 
 @pytest.mark.slow
@@ -134,7 +136,7 @@ def test_a_host_that_holds_refuses_a_port_and_keeps_the_others(
     etcdctl(cluster, "del", "--prefix", "")
     wait_until(lambda: len(held(cluster)) == 2, "both hosts hold")
     restart(cluster.host("h1"))
-    refusal = plait(cluster, "port", "plug", "vm-2", "--network", "blue", "--tap", code=1)
+    refusal = plait(cluster, "port", "plug", "vm-2", "--network", "blue", "--tap", codes=(1,))
     assert "plait store accept h1" in refusal
     assert device in cluster.host("h1").run("ip", "link")
     restore(cluster, tmp_path / "newest")

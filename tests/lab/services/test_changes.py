@@ -91,7 +91,7 @@ def test_no_connection_fails_whatever_is_done_to_backends(place: Place, service:
             place.weigh(made, end, chance.randint(1, 4))
     for storm in storms:
         storm.stop()
-        assert storm.failed == []
+    assert [error for storm in storms for error in storm.failed] == []
 
 
 @pytest.mark.slow
