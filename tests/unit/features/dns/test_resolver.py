@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.features.dns.resolver.entries import Client, NamedNetwork
-from plait.features.dns.resolver.held_queries import MAX_HELD_OF_CLIENT
+from plait.features.dns.resolver.held_queries import MAX_HELD_OF_CLIENT, NEW_PORT_PATIENCE_S
 from plait.features.dns.resolver.protocol import Changes, Configure, End, Hello, Reader, Report, encode, whole
 from plait.features.dns.resolver.resolver import LATER, ClientLimits, Resolver, Settings
 from plait.features.dns.resolver.upstream import Open, Reply, parse_answer
@@ -32,12 +32,25 @@ def question(name: str) -> bytes:
     return dns.message.make_query(name, "A").to_wire()
 
 
+def test_a_query_that_overtakes_the_entry_of_its_port_is_answered() -> None:
+    resolver = made()
+    resolver.replace([])
+    assert resolver.ask(WEB, question("www"), token=7, now=0, by_tcp=False) is LATER
+    resolver.apply(world())
+    assert resolver.next_deadline() == 0
+    resolver.tick(0.001)
+    (reply,) = resolver.take_output()
+    assert (reply.token, code_of(reply.data)) == (7, "NOERROR")
+
+
 def test_resolver_answers_our_names_and_forwards_the_rest() -> None:
     resolver = made()
     assert isinstance(resolver.ask(WEB, question("www"), token=1, now=0, by_tcp=False), bytes)
     assert resolver.ask(WEB, question("www.example."), token=1, now=0, by_tcp=False) is LATER
     assert any(isinstance(output, Open) for output in resolver.take_output())
-    assert resolver.ask(99, question("www"), token=1, now=0, by_tcp=False) is None
+    assert resolver.ask(99, question("www"), token=1, now=0, by_tcp=False) is LATER
+    resolver.tick(NEW_PORT_PATIENCE_S)
+    assert not any(isinstance(output, Reply) for output in resolver.take_output())
     assert resolver.ask(WEB, b"junk", token=1, now=0, by_tcp=False) is None
     counts = resolver.counts
     assert (counts.answered, counts.forwarded, counts.dropped) == (1, 1, 2)

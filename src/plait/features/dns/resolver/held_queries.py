@@ -24,6 +24,8 @@ _MAX_FRESH = 4096
 
 EARLY_PATIENCE_S = 1.0
 """Then the query is forwarded. Docker waits 4 s for an answer."""
+NEW_PORT_PATIENCE_S = 0.25
+"""A new port's first query can overtake the agent's message about the port. Clients repeat only after 5 s."""
 MAX_HELD = 256
 MAX_HELD_OF_CLIENT = 32
 
@@ -106,13 +108,14 @@ class PendingLookups:
 
 
 class EarlyQueries:
-    """Holds the queries of new containers. `is_held`: whether a client's DNS servers are still unknown.
+    """Holds the queries of new containers. `is_held`: whether a client or its DNS servers are still unknown.
 
     Docker names a container's servers only after its start (`OtherNames.HOLD`). The host's servers would not
     know the names of the container's own server, and the program would take their "no such name" as final.
     """
 
-    def __init__(self, is_held: Callable[[int], bool]) -> None:
+    def __init__(self, is_held: Callable[[int], bool], patience_s: float = EARLY_PATIENCE_S) -> None:
+        self._patience_s = patience_s
         self._is_held = is_held
         self._held: dict[int, list[tuple[float, HeldQuery]]] = {}
 
@@ -121,7 +124,7 @@ class EarlyQueries:
         is_full = sum(map(len, self._held.values())) >= MAX_HELD
         if is_full or len(self._held.get(query.client, ())) >= MAX_HELD_OF_CLIENT:
             return False
-        self._held.setdefault(query.client, []).append((now + EARLY_PATIENCE_S, query))
+        self._held.setdefault(query.client, []).append((now + self._patience_s, query))
         return True
 
     def release(self, now: float) -> list[HeldQuery]:

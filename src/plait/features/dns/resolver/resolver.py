@@ -8,7 +8,13 @@ import msgspec
 from plait.features.dns.resolver.answering import Answering, Forward
 from plait.features.dns.resolver.entries import CLIENT, EntryChange
 from plait.features.dns.resolver.forwarding import Forwarding
-from plait.features.dns.resolver.held_queries import EarlyQueries, HeldQuery, LookupResult, PendingLookups
+from plait.features.dns.resolver.held_queries import (
+    NEW_PORT_PATIENCE_S,
+    EarlyQueries,
+    HeldQuery,
+    LookupResult,
+    PendingLookups,
+)
 from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
 from plait.features.dns.resolver.outside_answers import OutsideAnswers
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
@@ -52,7 +58,7 @@ class QueryCounts(msgspec.Struct):
 
 
 class Resolver:
-    """A host's DNS resolver. Drops all queries until it has a client list."""
+    """A host's DNS resolver. It answers only the clients that the agent has named."""
 
     def __init__(self, bits: Bits, settings: Settings | None = None) -> None:
         self.settings = settings or Settings()
@@ -64,6 +70,7 @@ class Resolver:
         )
         self.asking = PendingLookups()
         self._early = EarlyQueries(self._is_held)
+        self._unknown = EarlyQueries(lambda client: self.index.client(client) is None, NEW_PORT_PATIENCE_S)
         self._replies: list[Output] = []
         self._serial = 0
         self._begin(self.settings)
@@ -109,9 +116,13 @@ class Resolver:
             self._go_on(query, now, is_whole=False)
         for query in self._early.release(now):
             self._go_on(query, now, is_whole=True, may_wait=False)
+        for query in self._unknown.release(now):
+            if isinstance(answer := self._admit(query, now), bytes):
+                self._replies.append(Reply(query.token, answer))
 
     def next_deadline(self) -> float:
-        return min(each.next_deadline() for each in (self.forwarding, self.asking, self._early, self.outside))
+        waiting = self.forwarding, self.asking, self._early, self._unknown, self.outside
+        return min(each.next_deadline() for each in waiting)
 
     # -- what it is asked
 
@@ -119,11 +130,17 @@ class Resolver:
         self, client: int, data: bytes, *, token: object, now: float, by_tcp: bool
     ) -> bytes | Later | None:
         """Return the answer to a client (its port number) if it is ready; None to drop the query."""
-        scope = self.index.client(client)
-        if scope is None or not self.limits.admits(client, now):
+        query = HeldQuery(client, data, token, by_tcp)
+        if self.index.client(client) is None and self._unknown.hold(query, now):
+            return LATER
+        return self._admit(query, now)
+
+    def _admit(self, query: HeldQuery, now: float) -> bytes | Later | None:
+        scope = self.index.client(query.client)
+        if scope is None or not self.limits.admits(query.client, now):
             self.counts.dropped += 1
             return None
-        return self._start(scope, HeldQuery(client, data, token, by_tcp), now)
+        return self._start(scope, query, now)
 
     def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
         """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
