@@ -5,6 +5,7 @@ import socket
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.lab.policy.conftest import obeyed
 
 from plait.flows.pipeline import Table
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK, LabHost
@@ -123,6 +124,7 @@ def test_agent_undoes_and_logs_flows_that_were_changed_by_hand(
         lambda: (host.switch.flows(), _groups(host)) == (flows, groups),
         f"{' '.join(by_hand)} is undone",
     )
+    obeyed(lab, HOST)
     assert one.ping(two.v4).lost == 0
     wait_until(lambda: len(_warnings(lab)) > warnings, "the agent says that it repaired something")
 

@@ -46,7 +46,7 @@ def no_loss(lab: Lab, to: str = "on-h2") -> Iterator[Pinger]:
 def states(lab: Lab, store: str) -> dict[str, str] | None:
     """Return the state of each host; None unless the store answers and reports a problem."""
     with suppress(AssertionError):
-        status = json.loads(plait(lab, "status", "--store", store, "-o", "json", code=3))
+        status = json.loads(plait(lab, "status", "--store", store, "-o", "json", codes=(3,)))
         return {host["host"]: host["state"] for host in status["hosts"]}
     return None
 

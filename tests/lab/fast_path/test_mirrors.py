@@ -280,7 +280,7 @@ def test_copies_that_are_too_large_are_cut_and_cost_no_packet(
 
 @pytest.mark.slow
 def test_erspan_survives_restarts_and_gives_way_to_a_network_in_gre() -> None:
-    with Lab.up(lab_name(), hosts=2) as lab:
+    with Lab.up(lab_name(), hosts=2, userspace=True) as lab:
         lab.start_agents()
         host = lab.host("h1")
         of = lab.network("web", "10.0.0.0/24").id

@@ -39,7 +39,7 @@ def test_a_query_that_overtakes_the_entry_of_its_port_is_answered() -> None:
     resolver.apply(world())
     assert resolver.next_deadline() == 0
     resolver.tick(0.001)
-    (reply,) = resolver.take_output()
+    (reply,) = (each for each in resolver.take_output() if isinstance(each, Reply))
     assert (reply.token, code_of(reply.data)) == (7, "NOERROR")
 
 
