@@ -42,6 +42,11 @@ def assert_well(lab: Lab, on: str = "h1") -> Report:
     return report
 
 
+def _has_met_all(lab: Lab, host: str) -> bool:
+    members = lab.host(host).ask("gossip")["members"]
+    return lab.hosts.keys() <= {host, *(each["name"] for each in members if each["state"] != "dead")}
+
+
 @contextmanager
 def healthy(agents: dict[str, str] | None = None, **options) -> Iterator[Lab]:
     """Two hosts, unless `options` of the lab say otherwise, with an endpoint each in the network blue."""
@@ -52,4 +57,6 @@ def healthy(agents: dict[str, str] | None = None, **options) -> Iterator[Lab]:
         # Hosts behind two NATs meet last, because they try a direct path before the relay.
         pairs = list(combinations(ends, 2))
         wait_until(lambda: all(a.reaches(b.address) for a, b in pairs), "endpoints meet", timeout_s=60)
+        if "gossip" in (agents or {}).get("reach", ""):
+            wait_until(lambda: all(_has_met_all(lab, each) for each in lab.hosts), "hosts meet by gossip")
         yield lab

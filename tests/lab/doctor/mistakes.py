@@ -400,6 +400,8 @@ def the_underlay_shrank_below_a_networks_mtu(lab: Lab) -> None:
 )
 def a_switch_has_a_smaller_mtu(lab: Lab) -> None:
     in_fabric(lab, "ip", "link", "set", "h2", "mtu", "1400")
+    # Without br_netfilter, a bridge forwards four bytes more, for a VLAN's tag.
+    drop_between_hosts(lab, "oifname h2 ip length > 1400")
 
 
 @mistake(
