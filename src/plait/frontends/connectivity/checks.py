@@ -36,8 +36,9 @@ from plait.net.namespaces import PrivateNamespace
 
 Exchange = Callable[[], Awaitable[object]]
 
-ATTEMPTS_S = (0.3, 0.7, 1.5, 3.0)
-"""The time of each attempt at a check."""
+ATTEMPTS_S = (0.3, 0.7, 1.5, 4.5)
+"""The time of each attempt at a check. Hosts begin together, so their first handshakes of WireGuard can cross
+and both fail. The attempts outlast its retry, which comes after 5 to 6 s."""
 _SEARCHES = 3
 _DENIED_S = 1.0
 _SMALL_BYTES = 64
