@@ -8,15 +8,26 @@ import pytest
 from tests.lab.domains.conftest import World, passing
 from tests.lab.names.test_resolver import resolver_of, state_of_names
 from tests.lab.observe.conftest import do
+from tests.lab.policy.conftest import obeyed
 from tests.support.flowwatch import FlowWatch
 from tests.support.internet import OTHER_PORT, connect, echoes, query, resolve, retransmits, upstream_of
 from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.intent.cluster.host_states import host_states
+from plait.lab.endpoint import Endpoint
 from plait.lab.outside import FAR_V6, GATEWAY_V4
 from plait.lab.waiting import wait_until
+from plait.net.vswitch.types import KERNEL
 
 RULE = "--name web --domain *.example.com --port 443"
+
+
+def reopened(world: World, end: Endpoint, name: str) -> str:
+    """Resolve a name whose address was just refused. The kernel keeps that drop until it is revalidated."""
+    address = resolve(end, name)
+    if world.lab.settings.datapath == KERNEL:
+        obeyed(world.lab, world.host.name)
+    return address
 
 
 @pytest.mark.parametrize("names", [20, pytest.param(1000, marks=pytest.mark.slow)])
@@ -41,7 +52,7 @@ def test_the_first_datagram_to_an_allowed_name_passes(world: World, label: str) 
     address = resolve(world.free, name)
     with UdpEcho(world.lab.outside.far, address):
         assert not udp_ask(end.namespace, address, b"unresolved", attempts=1)
-        assert udp_ask(end.namespace, resolve(end, name), b"resolved", attempts=1, wait_s=20)
+        assert udp_ask(end.namespace, reopened(world, end, name), b"resolved", attempts=1, wait_s=20)
 
 
 @pytest.mark.slow
@@ -119,7 +130,7 @@ def test_an_address_is_closed_while_a_device_of_the_host_has_it(world: World) ->
     finally:
         host.run("ip", "address", "del", f"{address}/32", "dev", "lo")
     wait_until(lambda: address not in reported(), "the host withdraws the address")
-    assert passing(end, resolve(end, name))
+    assert passing(end, reopened(world, end, name))
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from tests.lab.installed.conftest import ROOT, Machine
 
 from plait.lab.errors import LabError, require
 from plait.lab.image import write_image
+from plait.lab.waiting import wait_until
 from plait.model.host_address import RESOLVERS
 
 DAEMON_JSON = "/etc/docker/daemon.json"
@@ -160,4 +161,6 @@ def test_the_package_stays_on_a_member_and_leaves_nothing_on_another_host(host: 
     assert (
         said == "remove Plait's resolver from Docker's DNS servers, and restart Docker if no container runs\n"
     )
+    # The kernel removes the devices of a deleted namespace a moment later.
+    wait_until(lambda: "plait-" not in host.shell("ip -br link"), "the veth of the host's services is gone")
     assert host.shell(look) == before

@@ -20,6 +20,7 @@ from plait.operations.operation import examples_of
 pytestmark = pytest.mark.slow
 
 FILES = {
+    "ana.conf": f"[Interface]\nPrivateKey = {'A' * 43}=\n",
     "cloud-init.yaml": "#cloud-config\n",
     "cloud.yaml": "#cloud-config\n",
     "names.txt": "web-2\n",

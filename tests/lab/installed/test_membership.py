@@ -146,8 +146,8 @@ def test_the_learner_of_a_killed_promotion_is_reported_and_removed(boot: Boot) -
 
     def kill_promotion() -> None:
         h2.shell("echo etcd.service >/run/kills")
-        h2.run("bash", "-c", f"plait cluster join {token} --no-docker --name h2 --address 192.0.2.12")
-        assert members(h1) == {"h1": "192.0.2.1", "+": "192.0.2.12"}
+        said = h2.run("bash", "-c", f"plait cluster join {token} --no-docker --name h2 --address 192.0.2.12")
+        assert members(h1) == {"h1": "192.0.2.1", "+": "192.0.2.12"}, said.stdout + said.stderr
 
     kill_promotion()
     assert "`plait cluster demote 192.0.2.12`" in h2.run("plait", "status").stdout
