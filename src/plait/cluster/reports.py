@@ -5,6 +5,7 @@
 Rule 1: a copy equals its announcement. An empty announcement means that its host writes the copy itself.
 Rule 2: the reports of a port that was deleted are removed, because its host may be dead.
 Rule 3: every manager does this, by compare-and-swap. There is no leader, so losing one delays nothing.
+Rule 4: a frozen store is left alone, because half a backup has reports whose ports are still to come.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,6 +25,7 @@ from plait.store.api import (
     Store,
     Write,
 )
+from plait.store.frozen import UnlessFrozen
 
 _LONGEST_KEY = 1024
 _LARGEST_BYTES = MAX_COMMIT_BYTES // 3
@@ -66,7 +68,7 @@ class Reports:
     """The task that copies announcements, and removes the reports of deleted ports."""
 
     def __init__(self, store: Store) -> None:
-        self._store = store
+        self._store = UnlessFrozen(store)
         self._locations: dict[str, set[_Location]] = {}
         """A port's key -> its announcements."""
         self._has_begun = False

@@ -7,8 +7,10 @@ import pytest
 
 from plait.cluster.reports import Reports
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_BYTES, Delete, Put
+from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put
 from plait.store.memory import MemoryStore
+from plait.store.moving.dump_file import Dump
+from plait.store.moving.transfer import load
 
 
 async def values(store: MemoryStore, prefix: str) -> dict[str, bytes]:
@@ -61,4 +63,27 @@ async def test_malformed_and_oversized_announcements_hold_up_no_others() -> None
     async with asyncio.TaskGroup() as tasks:
         manager = tasks.create_task(Reports(store).run())
         await until_copies(store, {keys.reach("n", port, "a"): large for port in "12345"})
+        manager.cancel()
+
+
+class SlowStore(MemoryStore):
+    """A store whose watchers react to a commit before its writer continues."""
+
+    async def commit(self, compares, writes):
+        outcome = await super().commit(compares, writes)
+        for _ in range(100):
+            await asyncio.sleep(0)
+        return outcome
+
+
+async def test_a_manager_writes_nothing_until_a_backup_is_loaded() -> None:
+    store, ports = SlowStore(), [str(number) for number in range(MAX_COMMIT_OPS)]
+    records = {keys.announced("a", "n", port): b"here" for port in [*ports, "deleted"]}
+    records |= {keys.port("n", port): b"" for port in ports}
+    async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
+        manager = tasks.create_task(Reports(store).run())
+        await load(store, Dump(None, records))
+        while keys.announced("a", "n", "deleted") in await values(store, keys.ANNOUNCED):
+            await asyncio.sleep(0)
+        await until_copies(store, {keys.reach("n", port, "a"): b"here" for port in ports})
         manager.cancel()
