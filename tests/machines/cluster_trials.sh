@@ -92,10 +92,11 @@ web_h1_is_plugged_again() { # The tutorial's namespace was made by hand, so a tr
 }
 
 package_installs_offline() {
-    say "the package on Debian 13, without a network"
+    say "the package on a newer Debian, without a network"
     on h4 <<'END'
 apt-get satisfy "$(dpkg-deb --field plait_*.deb Depends), faketime, curl" >/dev/null </dev/null
 unshare --net dpkg --install plait_*.deb
+python3 --version
 [ -z "$(dpkg --verify plait)" ]
 END
     local host

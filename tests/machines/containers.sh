@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Hosts as containers with systemd. They are quick, and have this machine's kernel: without its modules, Plait uses the
-# userspace datapath and wireguard-go. h4 has Debian 13, the others Debian 12; h3 is behind a NAT.
+# userspace datapath and wireguard-go. h4 has Debian 13 or the release NEWER, the others Debian 12; h3 is behind a NAT.
 
 hosts="h1 h2 h3 h4"
 needs="systemd-nspawn:systemd-container"
@@ -12,7 +12,7 @@ init_of() { cat "$(cgroup_of "$1")/payload/init.scope/cgroup.procs"; }
 
 create() { # $1: host
     local release=bookworm bridge=switch address=("$(address_of "$1")" 192.0.2.1)
-    [ "$1" != h4 ] || release=trixie
+    [ "$1" != h4 ] || release=${NEWER:-trixie}
     [ "$1" != h3 ] || bridge=home address=(10.77.0.2 10.77.0.1)
     build_base $release
     cp -a "$cache/$release" "$place/$1"
