@@ -211,6 +211,7 @@ a_dead_manager_is_replaced() {
     create h4
     power_on h4
     await_boot h4
+    eventually h1 'plait host list | grep -E "^h4 +dead"'
     TOKEN_OPTIONS=--manager follow docs/how-to/cluster.md '^## Replace a dead manager'
     renew_all
     on h4 <<<'plait status --wait 60; [ "$(plait cluster status | grep -c manager)" = 3 ]'
