@@ -54,6 +54,7 @@ async def connect(namespace: PrivateNamespace, address: str, port: int) -> socke
     """Return a TCP connection."""
     connection = await namespace.socket(_family(address), socket.SOCK_STREAM)
     try:
+        _limit_retransmission(connection)
         await asyncio.get_running_loop().sock_connect(connection, (address, port))
     except BaseException:
         connection.close()
@@ -153,6 +154,14 @@ async def _ask(client: socket.socket, question: bytes, is_answer: Callable[[byte
             return answer
 
 
+def _limit_retransmission(tcp: socket.socket) -> None:
+    """End a connection whose peer is silent; accepted sockets inherit this. Source: tcp(7).
+
+    A closed socket would repeat its FIN for minutes, and keep its namespace and endpoint for as long.
+    """
+    tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_CONNECTION_S * 1000))
+
+
 def _words(*numbers: int) -> bytes:
     return b"".join(each.to_bytes(2, "big") for each in numbers)
 
@@ -167,6 +176,7 @@ async def listen(namespace: PrivateNamespace, kind: int, port: int) -> socket.so
     listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     listener.bind(("::", port))
     if kind == socket.SOCK_STREAM:
+        _limit_retransmission(listener)
         listener.listen(_MAX_CONNECTIONS)
     return listener
 
