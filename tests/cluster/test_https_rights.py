@@ -10,7 +10,11 @@ from plait.frontends.engines import labels, serving
 from plait.frontends.engines.provisioning import give_up
 from plait.intent import Intent, PortSpec, audit, egress
 from plait.intent.external.publishing import PortNumber
+from plait.model.codec import encode
+from plait.model.entities import LiveHost
 from plait.model.services import Declaration
+from plait.store import keys
+from plait.store.api import Put
 
 pytestmark = pytest.mark.slow
 
@@ -22,6 +26,7 @@ async def test_a_member_creates_and_removes_the_records_of_a_label_and_of_its_pr
     await cluster.until_roles("h1", "member", "host:h1")
     own, shared = Intent(store), Intent(store, project=PROXY_PROJECT)
     await own.hosts.create("h1")
+    await store.commit([], [Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1")))])
     uplink = await egress.enable_host_uplink(cluster.store)
 
     network = await shared.networks.create(PROXY_NETWORK, subnets=[str(each) for each in PUBLIC.values()])

@@ -1,5 +1,6 @@
 """The agent comes and goes; traffic goes on, and the switch gets no flow that it has already."""
 
+import re
 import signal
 
 import pytest
@@ -56,12 +57,13 @@ def test_an_agent_whose_networks_are_gone_when_it_is_back_becomes_ready_and_forg
     of = network()
     endpoint(of, AGENT)
     host = lab.host(AGENT)
-    assert any(f"{of.vni:#x}" in flow for flow in host.switch.flows())
+    names_it = re.compile(rf"(reg0|tun_id)={of.vni:#x}\b|:{of.vni:#x}->(reg0|tun_id)").search
+    assert any(map(names_it, host.switch.flows()))
     host.kill_agent()
     lab.frontend.run(lambda intent: intent.networks.delete(of.id, cascade=True))
     host.start_agent()
     lab.wait_ready(AGENT)
-    wait_until(lambda: not any(f"{of.vni:#x}" in flow for flow in host.switch.flows()), "its flows are gone")
+    wait_until(lambda: not any(map(names_it, host.switch.flows())), "its flows are gone")
     wait_until(lambda: lab.differences() == {}, "all agents agree with their switches")
 
 
