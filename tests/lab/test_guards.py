@@ -125,6 +125,7 @@ def test_the_guard_outlasts_a_new_device_and_a_restart_of_the_switch_but_not_its
     noisy.relink(noisy.host)
     noisy.configure(noisy.plug)
     wait_until(lambda: "guard" in programs_at(noisy), "the new device has the guard")
+    wait_until(lambda: peer.reaches(noisy.v4), "the port is up again")
     flood(noisy, peer)
     lab.frontend.run(lambda intent: intent.ports.delete(str(noisy.record.port)))
     wait_until(lambda: not programs_at(noisy), "the device has no program")

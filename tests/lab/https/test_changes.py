@@ -98,6 +98,7 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
 
     with stage.application("old"):
         assert server() == "old"
+        stage.browser.soon(other, stage.h1)  # A new name reloads Caddy, so it must come before the WebSocket.
         stage.wait_until_well()
         with websocket(stage, name) as opened:
             stage.run(web, "new", *labels, port=None)

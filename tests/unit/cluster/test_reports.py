@@ -2,12 +2,13 @@
 
 import asyncio
 import random
+from contextlib import aclosing
 
 import pytest
 
 from plait.cluster.reports import Reports
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put
+from plait.store.api import ABSENT, MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put
 from plait.store.memory import MemoryStore
 from plait.store.moving.dump_file import Dump
 from plait.store.moving.transfer import load
@@ -78,12 +79,12 @@ class SlowStore(MemoryStore):
 
 async def test_a_manager_writes_nothing_until_a_backup_is_loaded() -> None:
     store, ports = SlowStore(), [str(number) for number in range(MAX_COMMIT_OPS)]
-    records = {keys.announced("a", "n", port): b"here" for port in [*ports, "deleted"]}
+    records = {keys.announced("a", "n", port): b"here" for port in ports}
     records |= {keys.port("n", port): b"" for port in ports}
     async with asyncio.TaskGroup() as tasks, asyncio.timeout(60):
         manager = tasks.create_task(Reports(store).run())
         await load(store, Dump(None, records))
-        while keys.announced("a", "n", "deleted") in await values(store, keys.ANNOUNCED):
-            await asyncio.sleep(0)
+        async with aclosing(store.watch(keys.REACH, ABSENT)) as copies:
+            await anext(copies)
         await until_copies(store, {keys.reach("n", port, "a"): b"here" for port in ports})
         manager.cancel()
