@@ -38,6 +38,7 @@ def test_a_host_that_was_known_before_there_were_tunnels_is_found_by_them(switch
         switch.ip("link", "set", "underlay", "up")
         options = ("type=vxlan", f"options:remote_ip={THERE}")
         switch.vsctl("add-port", "br-int", "tunnel", "--", "set", "interface", "tunnel", *options)
+        switch.vsctl("--timeout=15", "wait-until", "interface", "tunnel", "ofport>0")
         engine.change([Change(Tunnels, "", Tunnels(((Transport.VXLAN, 1),)))])
         found = lambda: THERE in switch.appctl("tnl/neigh/show")  # noqa: E731
         await asyncio.to_thread(wait_for, found, "tunnels know the other host")
@@ -45,8 +46,9 @@ def test_a_host_that_was_known_before_there_were_tunnels_is_found_by_them(switch
 
     with switch.endpoint("underlay", f"{THERE}/24"):
         switch.vsctl("add-port", "br-ex", "underlay")
+        # While the switch adds the port, it rewrites the link's flags and the bridge's MAC.
+        switch.vsctl("--timeout=15", "wait-until", "interface", "underlay", "ofport>0")
         switch.ip("link", "set", "underlay", "down")
-        wait_for(lambda: "br-ex:" in switch.ip("link", "show"), "the bridge has its device")
         switch.ip("address", "add", f"{HERE}/24", "dev", "br-ex")
         switch.ip("link", "set", "br-ex", "up")
         switch.ip("ntable", "change", "name", "arp_cache", "dev", "br-ex", "retrans", "10")
