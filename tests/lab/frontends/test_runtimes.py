@@ -85,8 +85,11 @@ def test_containerd_s_containers_get_a_network_and_leave_nothing(
     net, host = network().id, lab.host("h1")
     plugins: list[object] = [{"type": "plait-cni", "network": net}]
     with containerd(host, folder / "c") as socket:
-        done = ctr(host, socket, plugins, "--rm", "--rootfs", str(root), "one", "/bin/ip", "address")
-    assert "10.0.0.2/24" in done.stdout, done.stderr
+        # ctr can close its pipes before it has read them (containerd, pull request 8643).
+        command = "/bin/sh", "-c", "ip address >/addresses"
+        done = ctr(host, socket, plugins, "--rm", "--rootfs", str(root), "one", *command)
+    assert done.returncode == 0, done.stderr
+    assert "10.0.0.2/24" in (root / "addresses").read_text()
     wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
