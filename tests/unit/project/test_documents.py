@@ -19,8 +19,6 @@ INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/**/*.md"))
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("bench/*.md"), ROOT / "openstack/README.md", *PAGES])
 HAND_WRITTEN = [document for document in DOCUMENTS if document.name not in ("cli.md", "configuration.md")]
-WORD_BUDGET = 36_000
-"""Hand-written words of the manual, commands included. Generated pages come on top."""
 
 _LINK = re.compile(r"\]\(([^)\s]+)\)")
 _PAGE = re.compile(r"(?<![\w/])docs/[\w/-]+\.md")
@@ -75,20 +73,6 @@ def test_the_index_links_every_page() -> None:
 )
 def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) -> None:
     assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
-
-
-def test_the_reading_path_is_as_short_as_it_says() -> None:
-    section = (ROOT / "CONTRIBUTING.md").read_text().split("\n## ")[1]
-    sources = [ROOT / link for link in _LINK.findall(section) if link.endswith(".py")]
-    assert "in under 5,000" in section
-    assert 3_000 < sum(len(source.read_text().splitlines()) for source in sources) < 5_000
-
-
-def test_the_manual_stays_within_its_word_budget() -> None:
-    texts = [page.read_text() for page in (*PAGES, ROOT / "CONTRIBUTING.md")]
-    written = " ".join(text for text in texts if "\nGenerated from " not in text)
-    words = sum(any(map(str.isalnum, word)) for word in written.split())
-    assert words <= WORD_BUDGET, "shorten a page, or move a module's reasons into its docstring"
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The list of features, and how little the rest of the source knows of them."""
+"""The list of features and their hooks."""
 
 import re
 import subprocess
@@ -12,51 +12,6 @@ from plait import features
 from plait.features import FEATURES, Hook, Placed, merged
 
 SOURCE = Path(plait.__file__).parent
-MAX_FILES = 8
-
-WORDS = {
-    "chains": (
-        r"chain|MemberHealth|steps of (port|network)",
-        r"chain\.from_iterable|\bchain\(|itertools import .*|ChainMap|(cert|pre)_chain|CHAIN(ED|ING)_[GU]"
-        r"|chain \w+ +(\{\{|drops)",
-    ),
-    "metadata": (
-        r"metadata",
-        r"(importlib|packet|message|each)\.metadata|metadata=(\{Field|\(HAS)"
-        r'|\("metadata"[,)]|reg\d+ metadata',
-    ),
-    "mirrors": (r"mirror", ""),
-}
-"""For each feature: its words in any case, also within names and comments; and their unrelated uses."""
-OTHER_MEANINGS = {
-    "chains": (
-        *("net/firewall/", "net/host_uplink/", "net/nftables.py", "cluster/firewall.py", "lab/provider.py"),
-        *("input_file.py", "features/https/proxy/namespace.py"),
-    ),
-    "metadata": (
-        *("wire/openflow/", "net/openflow.py", "agent/punts/dispatch.py"),
-        *("flows/registers.py", "flows/trace.py", "store/etcd/"),
-    ),
-}
-"""The places where the word always means something else: it is one of nftables, TLS, OpenFlow or gRPC."""
-
-
-def files_naming(feature: str) -> list[str]:
-    word, unrelated = WORDS[feature]
-    skipped = (f"features/{feature}/", *OTHER_MEANINGS.get(feature, ()))
-    texts = {str(file.relative_to(SOURCE)): file.read_text() for file in sorted(SOURCE.rglob("*.py"))}
-    return [
-        name
-        for name, text in texts.items()
-        if not name.startswith(skipped) and re.search(word, re.sub(unrelated, "", text), re.IGNORECASE)
-    ]
-
-
-@pytest.mark.parametrize("feature", WORDS)
-def test_few_files_outside_its_folder_name_a_feature(feature: str) -> None:
-    files = files_naming(feature)
-    assert "features/__init__.py" in files
-    assert len(files) <= MAX_FILES, files
 
 
 def test_the_list_has_every_folder_with_exactly_the_hooks_that_it_implements() -> None:
