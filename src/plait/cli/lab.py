@@ -64,12 +64,17 @@ def lab(ctx: click.Context) -> None:
     ctx.with_resource(ctx.ensure_object(Session).progress())
 
 
-@lab.command(epilog=examples("plait lab up --hosts 2 --outside"))
+@lab.command(epilog=examples("plait lab up --cluster --docker", "plait lab up --hosts 2 --outside"))
 @output_options
 @click.option("--hosts", default=3, show_default=True, help="The number of hosts.")
 @_new_name
 @click.option(
-    "--store", type=click.Choice(STORES), default="sqlite", show_default=True, help="The store of the lab."
+    "--cluster",
+    is_flag=True,
+    help="Configure the hosts as 'plait cluster init' does: etcd, WireGuard, gossip and self-checks.",
+)
+@click.option(
+    "--store", type=click.Choice(STORES), help="The store of the lab [default: sqlite; etcd with --cluster]."
 )
 @click.option(
     "--underlay-mtu", default=1500, show_default=True, metavar="BYTES", help="MTU between the hosts."
@@ -94,7 +99,8 @@ def lab(ctx: click.Context) -> None:
 def up(
     hosts: int,
     name: str | None,
-    store: str,
+    cluster: bool,
+    store: str | None,
     underlay_mtu: int,
     v6_underlay: bool,
     outside: bool,
@@ -105,18 +111,19 @@ def up(
     controllers: int,
 ) -> None:
     """Create a lab, and start an agent on every host."""
-    if controllers and (encryption or hidden):
+    if controllers and (cluster or encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
     made = Lab.up(
         name,
         hosts=hosts,
-        store=store,
+        store=store or ("etcd" if cluster else "sqlite"),
         underlay_mtu_bytes=underlay_mtu,
         v6_underlay=v6_underlay,
         outside=outside,
         encryption=encryption,
         hidden=hidden,
         provider=not (outside or hidden or v6_underlay),
+        cluster=cluster,
     )
     try:
         if controllers:

@@ -49,6 +49,8 @@ def require(*extra: str) -> None:
         "docker": "docker.io",
         "musl-gcc": "musl-tools",
         "gobgpd": "gobgpd",
+        "wg": "wireguard-tools",
+        "nft": "nftables",
         "vtysh": "frr",
     }
     missing = [tool for tool in (*TOOLS, *extra) if not shutil.which(tool)]

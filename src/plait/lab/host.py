@@ -129,6 +129,14 @@ class LabHost:
             "docker_engine": str(self.docker_socket),
             "podman_storage": str(self.podman_storage),
             "metadata_addresses": ",".join(METADATA_ADDRESSES),
+            "log_format": "json",
+            **uplinks,
+            **(cluster_options() if self._settings.cluster else self._quiet_options()),
+        }
+
+    def _quiet_options(self) -> dict[str, str | int | float | bool]:
+        """Return the options of a lab without `cluster`, whose hosts send few packets of their own."""
+        return {
             "encryption": "wireguard" if self._settings.encryption else "off",
             "mesh_port": NEW_PORT,
             "mesh_network": NEW_NETWORK,
@@ -137,8 +145,6 @@ class LabHost:
             "unattended_ttl_s": 0,
             # Their probes would mix with the packets that a lab counts.
             "self_checks": False,
-            "log_format": "json",
-            **uplinks,
         }
 
     @property
@@ -299,6 +305,15 @@ class LabHost:
     @property
     def _agent_name(self) -> str:
         return f"{self.name}/agent"
+
+
+def cluster_options() -> dict[str, Any]:
+    """Return the options that `plait cluster init` gives all agents. The others keep their defaults."""
+    # The import loads etcd's client, which would slow down every `plait lab` command.
+    from plait.cluster.options import MeshOptions
+    from plait.cluster.starting import REACH, WIREGUARD
+
+    return {"encryption": WIREGUARD, **MeshOptions(NEW_PORT, NEW_NETWORK).as_options(), "reach": list(REACH)}
 
 
 def plait_command() -> str:

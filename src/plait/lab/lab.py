@@ -85,13 +85,16 @@ class Lab:
         hidden: int = 0,
         are_nat_ports_random: bool = False,
         provider: bool = False,
+        cluster: bool = False,
         persistent: bool = False,
     ) -> "Lab":
         """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py), and `provider`
         a default route by their one NIC (see provider.py).
 
+        `cluster`: configure the hosts as `plait cluster init` does, with etcd, WireGuard, gossip,
+        self-checks, the default timers and the host uplink. Only etcd's TLS and users are left out.
         `fast_path` None: unless the variable PLAIT_LAB_FAST_PATH is "off", for a whole run of tests. Likewise
-        `store` None: the variable PLAIT_LAB_STORE, or else "sqlite".
+        `store` None: the variable PLAIT_LAB_STORE, or else "etcd" with `cluster` and "sqlite" without.
         `userspace`: use the userspace datapath even if the kernel has one.
 
         Leftovers of killed labs are removed first; on error nothing is left.
@@ -104,7 +107,7 @@ class Lab:
         wanted = Settings(
             name=name or "lab",
             hosts=hosts,
-            store=store or os.environ.get("PLAIT_LAB_STORE", "sqlite"),
+            store=store or os.environ.get("PLAIT_LAB_STORE", "etcd" if cluster else "sqlite"),
             members=members,
             underlay_mtu_bytes=underlay_mtu_bytes,
             v6_underlay=v6_underlay,
@@ -116,10 +119,11 @@ class Lab:
             and is_taken_by_kernel(),
             port_io=port_io,
             underlay_io=underlay_io,
-            encryption=encryption or bool(hidden),
+            encryption=encryption or cluster or bool(hidden),
             hidden=hidden,
             are_nat_ports_random=are_nat_ports_random,
             provider=provider,
+            cluster=cluster,
         )
         require(*(("wg", "wireguard-go", "nft") if wanted.encryption else ()))
         require(*(("nft",) if wanted.provider else ()))
@@ -401,6 +405,8 @@ class Lab:
             starting = [pool.submit(self.storage.start), *(pool.submit(host.start) for host in hosts)]
             for each in starting:
                 each.result()
+        if self.settings.cluster:
+            self.enable_host_uplink()
         (self.directory / _SETTINGS).write_bytes(msgspec.json.encode(self.settings))
 
 

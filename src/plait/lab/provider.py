@@ -5,6 +5,7 @@
                                                                                      2001:db8:1::10
 
 As a provider's switch does, the bridge drops frames with any other MAC or source address, and counts them.
+In a lab with `cluster`, the hosts have 203.0.113.1 and so on, which Plait treats as public addresses.
 """
 
 import json

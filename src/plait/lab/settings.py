@@ -22,6 +22,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     may go past the userspace datapath. `encryption`: whether hosts encrypt what they send to each other.
     `hidden`: how many hosts, the last ones, are behind a NAT each; `are_nat_ports_random`: it shows them at
     another port to each host. `provider`: whether the fabric is the hosts' gateway (`provider.py`).
+    `cluster`: whether hosts are configured as by `plait cluster init`.
     Addresses of the underlay are the same in every lab: each has a fabric of its own.
     """
 
@@ -42,6 +43,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     hidden: int = 0
     are_nat_ports_random: bool = False
     provider: bool = False
+    cluster: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")
@@ -89,7 +91,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             return HIDDEN
         if self.v6_underlay:
             return f"fd00:16::{index:x}" if index else "fd00:16::fffe"
-        return f"172.16.0.{index}" if index else "172.16.0.254"
+        # Rented servers have public addresses. Plait treats those for examples (RFC 5737) as public.
+        prefix = "203.0.113" if self.cluster and self.provider else "172.16.0"
+        return f"{prefix}.{index or 254}"
 
     def public_v6(self, index: int) -> str:
         """Return the IPv6 address that a provider gives host `index`; 0 is the gateway."""

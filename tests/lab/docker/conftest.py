@@ -35,7 +35,7 @@ def lab() -> Iterator[Lab]:
         require("dockerd", "docker")
     except LabError as error:
         pytest.skip(str(error))
-    with Lab.up(lab_name(), hosts=3, outside=True) as lab:
+    with Lab.up(lab_name(), hosts=3, outside=True, cluster=True) as lab:
         lab.start_agents(docker=True)
         yield lab
 

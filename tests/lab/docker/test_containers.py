@@ -41,7 +41,7 @@ def test_containers_find_and_reach_each_other_across_hosts(
     _, _, called = engines["h2"].docker("exec", "two", "nslookup", one).partition("name = ")
     assert called.startswith("one.")
     assert "3 packets received" in engines["h2"].docker("exec", "two", "ping", "-c", "3", "-i", "0.1", "one")
-    assert "mtu 1450" in engines["h2"].docker("exec", "two", "ip", "link", "show", "eth0")
+    assert "mtu 1370" in engines["h2"].docker("exec", "two", "ip", "link", "show", "eth0")
     names = {port.name for port in lab.frontend.run(lambda intent: intent.ports.list(network=web))}
     assert names == {"one", "two"}
 
@@ -231,7 +231,7 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
 
     lab.frontend.run(make)
     wait_until(lambda: answers(server), "it is open as soon as the group is there")
-    assert problems(lab, "h1") == "ok"
+    wait_until(lambda: problems(lab, "h1") == "ok", "the host's status follows")
     h1.docker("rm", "--force", "server")
     lab.frontend.run(lambda intent: intent.groups.delete("pinged"))
 

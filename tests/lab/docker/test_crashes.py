@@ -198,7 +198,7 @@ def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
 @pytest.mark.slow
 def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_host() -> None:
     """A site gets its power back, and the store takes longer than Docker is kept waiting."""
-    with Lab.up(lab_name(), hosts=1, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=1, cluster=True) as lab:
         lab.start_agents(docker=True)
         (engine,) = start_engines(lab.hosts.values()).values()
         create_network("web", engine)
