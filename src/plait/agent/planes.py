@@ -11,7 +11,7 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.codec import encode
-from plait.model.entities import Endpoint, LiveHost, Network
+from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
@@ -54,6 +54,7 @@ class ReachPlanes(Part):
             segments=segments_of(engine) if Plane.EVPN in config.reach else Segments(),
             on_gone=on_gone,
             refusals=engine.faults.refusals,
+            own_ports=lambda: [(port.network, port.id) for port in engine.view.all(Port)],
             gossip=GossipOptions(
                 port=config.gossip_port,
                 seeds=config.gossip_seeds,

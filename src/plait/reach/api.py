@@ -55,15 +55,22 @@ class Away(msgspec.Struct, frozen=True, gc=False):
 
 
 class Outage(msgspec.Struct, frozen=True, gc=False):
-    """A plane among several has lost its carrier, or has it again. Meanwhile its records grow stale.
+    """A plane among several has lost its carrier, or has it again."""
 
-    `covered`: the hosts whose endpoints another plane carries meanwhile; None: the outage is over.
+    is_over: bool = False
+
+
+class Covered(msgspec.Struct, frozen=True, gc=False):
+    """All endpoints of `hosts` in `network` have been announced, at first hand; replaces the last such event.
+
+    Any other record of these hosts is outdated, be it in another plane or in a state cache.
     """
 
-    covered: frozenset[str] | None
+    network: str
+    hosts: frozenset[str]
 
 
-ReachEvent = Announced | Withdrawn | InSync | Left | Away | Outage
+ReachEvent = Announced | Withdrawn | InSync | Left | Away | Outage | Covered
 
 
 class Interest:

@@ -6,8 +6,8 @@ Rule 2: a plane's record stays until the plane withdraws it, or does not repeat 
 plane withdraws nothing.
 Rule 3: a network is in sync when all awaited planes have announced all of it. If one of them is unavailable,
 listeners get `Away` meanwhile.
-Rule 4: during a plane's `Outage`, its records of covered hosts don't count in the networks that were in sync,
-because these hosts can withdraw an endpoint on the other plane only.
+Rule 4: where a plane has `Covered` a host, the other planes' records of that host don't count. The host may
+be cut off from their carriers, and no reader can tell whether it has corrected its records there yet.
 
 Each plane follows changes of interest in its own time, and misses those that were reverted meanwhile. So all
 records of the planes are kept, wanted or not, and `want` decides which of them are passed on.
@@ -16,7 +16,7 @@ records of the planes are kept, wanted or not, and `want` decides which of them 
 from collections.abc import Collection, Iterator
 
 from plait.model.entities import Endpoint
-from plait.reach.api import Announced, Away, InSync, Left, Outage, ReachEvent, Withdrawn
+from plait.reach.api import Announced, Away, Covered, InSync, Left, Outage, ReachEvent, Withdrawn
 from plait.reach.records import outranks
 
 
@@ -28,8 +28,9 @@ class MergedEndpoints:
         self._wanted: frozenset[str] = frozenset()
         self._complete: set[str] = set()
         self._away: set[str] = set()
-        self._stale: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
-        """Plane in an outage -> the networks and the hosts of rule 4."""
+        self._in_outage: set[str] = set()
+        self._covered: dict[str, tuple[str, frozenset[str]]] = {}
+        """Network -> the plane and the hosts of rule 4."""
         self._records: dict[str, dict[str, dict[str, Endpoint]]] = {}
         """Network -> port -> plane -> the plane's record of the port."""
         self._announced: dict[str, dict[str, set[str] | None]] = {}
@@ -46,6 +47,7 @@ class MergedEndpoints:
         for network in sorted(new):
             winners = [self._winner(records) for records in self._records.get(network, {}).values()]
             yield from (Announced(winner) for winner in winners if winner is not None)
+            yield from self._report_covered(network)
             yield from self._sync(network)
         yield from self._report_away()
 
@@ -72,9 +74,13 @@ class MergedEndpoints:
             case Away():
                 self._away.add(plane)
                 yield from self._report_away()
-            case Outage(covered):
-                yield from self._set_outage(plane, covered)
+            case Outage(is_over):
+                (self._in_outage.discard if is_over else self._in_outage.add)(plane)
                 yield from self._report_away()
+            case Covered(network, hosts):
+                self._announced.setdefault(network, {}).setdefault(plane, set())
+                yield from self._cover(plane, network, hosts)
+                yield from self._report_covered(network)
 
     def lost(self, plane: str) -> Iterator[ReachEvent]:
         """Note that a plane is lost: it announces everything again when it returns."""
@@ -83,22 +89,24 @@ class MergedEndpoints:
         self._away.add(plane)
         yield from self._report_away()
 
-    def _set_outage(self, plane: str, covered: frozenset[str] | None) -> Iterator[ReachEvent]:
+    def _cover(self, plane: str, network: str, hosts: frozenset[str]) -> Iterator[ReachEvent]:
+        changed = hosts.symmetric_difference(self._covered.get(network, ("", ()))[1])
         winners = [
-            (network, port, records, self._winner(records))
-            for network in sorted(self._wanted)
+            (port, records, self._winner(records))
             for port, records in self._records.get(network, {}).items()
+            if network in self._wanted and any(each.host in changed for each in records.values())
         ]
-        if covered is None:
-            self._stale.pop(plane, None)
-        else:
-            self._stale[plane] = frozenset(self._complete), covered
-        for network, port, records, before in winners:
+        self._covered[network] = plane, hosts
+        for port, records, before in winners:
             if (after := self._winner(records)) != before:
                 yield Withdrawn(network, port) if after is None else Announced(after)
 
+    def _report_covered(self, network: str) -> Iterator[ReachEvent]:
+        if network in self._covered and network in self._wanted and network not in self._complete:
+            yield Covered(network, self._covered[network][1])
+
     def _report_away(self) -> Iterator[ReachEvent]:
-        if self._away.union(self._stale) & self._awaited and self._wanted - self._complete:
+        if self._away.union(self._in_outage) & self._awaited and self._wanted - self._complete:
             yield Away()
 
     def _unfollow(self, plane: str, network: str) -> None:
@@ -116,6 +124,8 @@ class MergedEndpoints:
         }
         if ports:
             self._records[network] = ports
+        if network in self._covered and self._covered[network][0] not in planes:
+            del self._covered[network]
         if not planes:
             self._announced.pop(network, None)
 
@@ -145,8 +155,8 @@ class MergedEndpoints:
         """Return the record that counts; `records` are in the order of their arrival."""
         winner: Endpoint | None = None
         for plane, endpoint in records.items():
-            networks, hosts = self._stale.get(plane, ((), ()))
-            if endpoint.network in networks and endpoint.host in hosts:
+            covering, hosts = self._covered.get(endpoint.network, (plane, ()))
+            if plane != covering and endpoint.host in hosts:
                 continue
             if winner is None or not outranks(winner, endpoint):
                 winner = endpoint

@@ -5,19 +5,20 @@ that knows more live hosts than `PlaneOptions.living`, or knows them sooner, ret
 `Opened.living`.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 from typing import Any
 
 from plait.model.entities import LiveHost
-from plait.reach.api import Reach
+from plait.reach.api import Place, Reach
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.hosts import Living
 from plait.reach.refusals import Refusals
 from plait.reach.several_planes import JoinedReach
+from plait.reach.store_behind import StoreBehind
 from plait.reach.watch import WatchReach
 from plait.store.api import Store
 
@@ -37,7 +38,7 @@ class PlaneOptions:
     `living`: the live hosts, by leases and the planes opened before. `vtep`: this host's underlay address.
     `on_state` gets a plane's state: "ok", or the problem. `gobgp` and `segments`: see reach/evpn. `on_gone`
     gets the value of `LiveHost.gone` for this host's record. `gossip`: this host's options for gossip.
-    `is_one`: only one plane is opened. `covered`: see `Opened`. `refusals` returns a plane's decoder.
+    `chosen`: all planes to open. `refusals` returns a plane's decoder. `own_ports`: see `StoreBehind`.
     """
 
     store: Store
@@ -49,8 +50,8 @@ class PlaneOptions:
     segments: Segments = field(default_factory=Segments)
     on_gone: Callable[[tuple[str, ...]], None] = lambda gone: None
     gossip: GossipOptions = field(default_factory=GossipOptions)
-    is_one: bool = True
-    covered: Callable[[], frozenset[str]] = frozenset
+    chosen: frozenset[Plane] = frozenset()
+    own_ports: Callable[[], Iterable[Place]] = tuple
     refusals: Callable[[Plane], Refusals] = lambda plane: Refusals()
 
 
@@ -63,7 +64,7 @@ class Opened:
     """An opened plane, or all chosen planes as one. Use its `living` from now on.
 
     `inspect`: its queries for people, by name. `appear` has to get this host's record, which other hosts
-    need. `covered` returns the hosts whose endpoints it carries completely, also without the store.
+    need. `declare_whole`: see `StoreBehind`.
     """
 
     plane: Reach
@@ -71,18 +72,16 @@ class Opened:
     inspect: Mapping[str, Inspect] = field(default_factory=dict)
     appear: Callable[[LiveHost], None] = lambda here: None
     public_key: str = ""
-    covered: Callable[[], frozenset[str]] | None = None
+    declare_whole: Callable[[], None] = lambda: None
 
 
 def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
     """Open the `chosen` planes, at least one."""
-    options = replace(options, is_one=len(set(chosen)) == 1)
+    options = replace(options, chosen=frozenset(chosen))
     opened: dict[str, Opened] = {}
     for name in (name for name in _OPENERS if name in chosen):
         opened[name] = _OPENERS[name](options)
-        options = replace(
-            options, living=opened[name].living, covered=opened[name].covered or options.covered
-        )
+        options = replace(options, living=opened[name].living)
     if len(opened) == 1:
         return next(iter(opened.values()))
 
@@ -92,7 +91,17 @@ def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
 
     planes = {name: each.plane for name, each in opened.items()}
     inspect = {query: run for each in opened.values() for query, run in each.inspect.items()}
-    joined = JoinedReach(planes, awaited=planes.keys())
+    joined: Reach = JoinedReach(planes, awaited=planes.keys())
+    if Plane.WATCH in planes and Plane.GOSSIP in planes:
+        others = {name: plane for name, plane in planes.items() if name != Plane.WATCH}
+        joined = StoreBehind(
+            options.host,
+            joined,
+            stored=planes[Plane.WATCH],
+            others=JoinedReach(others, awaited=()),
+            own_ports=options.own_ports,
+            declare_whole=opened[Plane.GOSSIP].declare_whole,
+        )
     public_key = "".join(each.public_key for each in opened.values())
     return Opened(joined, options.living, inspect, appear, public_key)
 
@@ -110,12 +119,11 @@ def _open_gossip(options: PlaneOptions) -> Opened:
         leased=options.living,
         on_state=partial(options.on_state, Plane.GOSSIP),
         refusals=options.refusals(Plane.GOSSIP),
+        is_alone=Plane.WATCH not in options.chosen,
     )
-
-    def covered() -> frozenset[str]:
-        return frozenset({options.host, *plane.living.gossiped.alive})
-
-    return Opened(plane, plane.living, {"gossip": plane.report}, plane.appear, plane.public_key, covered)
+    return Opened(
+        plane, plane.living, {"gossip": plane.report}, plane.appear, plane.public_key, plane.declare_whole
+    )
 
 
 def _open_evpn(options: PlaneOptions) -> Opened:
@@ -129,7 +137,7 @@ def _open_evpn(options: PlaneOptions) -> Opened:
         here,
         options.segments,
         options.living,
-        is_alone=options.is_one,
+        is_alone=len(options.chosen) == 1,
         on_state=on_state,
         on_gone=options.on_gone,
         refusals=options.refusals(Plane.EVPN),
@@ -138,9 +146,14 @@ def _open_evpn(options: PlaneOptions) -> Opened:
 
 
 def _open_watch(options: PlaneOptions) -> Opened:
-    covered = None if options.is_one else options.covered
     refusals = options.refusals(Plane.WATCH)
-    plane = WatchReach(options.store, options.host, living=options.living, covered=covered, refusals=refusals)
+    plane = WatchReach(
+        options.store,
+        options.host,
+        living=options.living,
+        is_alone=len(options.chosen) == 1,
+        refusals=refusals,
+    )
     return Opened(plane, options.living)
 
 

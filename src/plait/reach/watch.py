@@ -60,8 +60,7 @@ def _by_host(host: str, place: Place, value: bytes) -> tuple[Put, ...]:
 class WatchReach:
     """The plane as `host` sees it. `living`: the hosts whose records count; None: those with leases.
 
-    `covered` returns the hosts whose endpoints another plane carries without the store; None: there is no
-    other plane.
+    `is_alone`: there is no other plane.
     """
 
     def __init__(
@@ -70,13 +69,13 @@ class WatchReach:
         host: str,
         *,
         living: Living | None = None,
-        covered: Callable[[], frozenset[str]] | None = None,
+        is_alone: bool = True,
         retry: Callable[[], Retry] = Retry,
         refusals: Refusals | None = None,
     ) -> None:
         self.host = host
         self._store = store
-        self._covered = covered
+        self._is_alone = is_alone
         self._retry = retry
         self._refusals = refusals or Refusals()
         self._living = living or partial(living_hosts, store, refusals=self._refusals)
@@ -136,13 +135,13 @@ class WatchReach:
                 self._problem = listener.problem
                 if event is not None:
                     yield event
-                elif self._covered is not None:
-                    yield Outage(None if self._problem is None else self._covered())
+                elif not self._is_alone:
+                    yield Outage(is_over=self._problem is None)
         raise ReachUnavailable("the store was closed: open it again and ask again")
 
     def _refuse_in_outage(self) -> None:
         """Fail at once, because the next changes on the other planes would wait for the store's timeout."""
-        if self._covered is not None and self._problem is not None:
+        if not self._is_alone and self._problem is not None:
             raise ReachUnavailable(f"endpoints can't be written to the store: {self._problem}")
 
     async def _within_rights(self, write: Callable[[_Layout], Awaitable[None]]) -> None:

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from plait.model.entities import Endpoint
-from plait.reach.api import Announced, Away, InSync, Left, Outage, ReachEvent, Withdrawn
+from plait.reach.api import Announced, Away, Covered, InSync, Left, Outage, ReachEvent, Withdrawn
 from plait.reach.merge import MergedEndpoints
 from plait.reach.records import outranks
 
@@ -74,22 +74,23 @@ def test_lost_plane_is_reported_while_networks_wait_for_it() -> None:
     assert list(merged.lost("other")) == []
 
 
-def test_stale_records_of_covered_hosts_do_not_count_during_an_outage() -> None:
+def test_stale_records_of_covered_hosts_do_not_count() -> None:
     merged = following(MergedEndpoints(BOTH))
     early, late, uncovered = endpoint("p", "a"), endpoint("q", "a"), endpoint("r", "b")
     for each in (early, late, uncovered):
         list(merged.take("one", Announced(each)))
     list(merged.take("other", Announced(late)))
-    assert list(merged.take("one", Outage(frozenset("a")))) == [Withdrawn("n", "p")]
+    assert list(merged.take("other", Covered("n", frozenset("a")))) == [Withdrawn("n", "p")]
     assert list(merged.take("other", Withdrawn("n", "q"))) == [Withdrawn("n", "q")]
-    assert list(merged.take("one", Outage(None))) == [Announced(early), Announced(late)]
+    assert [*merged.take("one", Outage()), *merged.take("one", Outage(is_over=True))] == []
+    assert list(merged.take("other", Covered("n", frozenset()))) == [Announced(early), Announced(late)]
 
 
 def test_an_outage_withdraws_nothing_in_a_network_that_is_not_in_sync() -> None:
     merged = MergedEndpoints(BOTH)
     list(merged.want(N))
     list(merged.take("one", Announced(endpoint("p", "a"))))
-    assert list(merged.take("one", Outage(frozenset("a")))) == [Away()]
+    assert list(merged.take("one", Outage())) == [Away()]
 
 
 def test_only_planes_that_are_awaited_hold_up_a_network() -> None:

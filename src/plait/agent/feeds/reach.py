@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from contextlib import aclosing, suppress
 from time import monotonic
 
@@ -11,12 +11,13 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import reach_of
 from plait.agent.part import Part
-from plait.model.entities import Endpoint
+from plait.model.entities import Endpoint, LiveHost
 from plait.model.lookups import OnDemandNetwork
 from plait.model.view.records import Change, Key
 from plait.reach.api import (
     Announced,
     Away,
+    Covered,
     InSync,
     Interest,
     Left,
@@ -145,6 +146,8 @@ class ReachFeed(Part):
                 self._excused.discard(network)
                 self._engine.gate.drop(reach_of(network))
                 self.on_handover()
+            case Covered(network, hosts) if network not in self._in_sync:
+                self._take_covered(network, hosts)
             case Away():
                 self._go_on_without()
         if len(self._portion) >= PORTION:
@@ -159,13 +162,25 @@ class ReachFeed(Part):
     def _is_live(self, network: str) -> bool:
         return network in self._in_sync or network in self._excused
 
+    def _take_covered(self, network: str, hosts: frozenset[str]) -> None:
+        """Remove the cached endpoints that `hosts` have withdrawn. Other planes can add only other hosts'."""
+        view, announced = self._engine.view, self._announced.get(network, ())
+        cached = (view.get(Endpoint, port) for port in self._ports_of(network) if port not in announced)
+        self._portion += [Change(Endpoint, each.port, None) for each in cached if each and each.host in hosts]
+        others = {each.name for each in view.all(LiveHost)} - {view.host}
+        if self._engine.gate.is_open and others <= hosts:
+            self._excuse({network})
+        self._live.set()
+
     def _go_on_without(self) -> None:
-        """Open the gate without the networks of an unavailable plane, if there is a state cache."""
-        if self._has_last_view:
-            late = self._interest.networks - self._in_sync
-            self._excused |= late
-            self._complete += map(reach_of, late)
-            self._live.set()
+        """Stop waiting for an unavailable plane, unless that would open the gate with an empty view."""
+        if self._has_last_view or self._engine.gate.is_open:
+            self._excuse(self._interest.networks - self._in_sync)
+
+    def _excuse(self, networks: Set[str]) -> None:
+        self._excused |= networks
+        self._complete += map(reach_of, networks)
+        self._live.set()
 
     async def _take_in_live(self) -> None:
         """Apply the collected events whenever the plane has none pending, or less often during a burst."""

@@ -16,7 +16,7 @@ import msgspec
 
 from plait.reach.gossip.authors import SIGNS, Authors
 from plait.reach.gossip.log import LIVES, Change, Log, begun, nothing
-from plait.reach.gossip.members import RESTS, TAKES_PART, Members, is_current, topics_of
+from plait.reach.gossip.members import RESTS, TAKES_PART, Members, is_current, is_whole, topics_of
 from plait.reach.gossip.topic import MAX_OWNERS, Death, Topic
 from plait.wire.gossip.messages import MAX_DEAD_S, Accusation, Delta
 
@@ -52,6 +52,12 @@ class Complete(msgspec.Struct, frozen=True, gc=False):
     topic: str
 
 
+class Whole(msgspec.Struct, frozen=True, gc=False):
+    """A log of the host has become whole (`members.is_whole`), maybe without a change of its records."""
+
+    host: str
+
+
 class Closed(msgspec.Struct, frozen=True, gc=False):
     """The topic was left: nothing of it is known any more."""
 
@@ -73,7 +79,7 @@ class Unsigned(msgspec.Struct, frozen=True, gc=False):
     source: str
 
 
-Event = Changed | Up | Down | Complete | Closed | Contradicted | Unsigned
+Event = Changed | Up | Down | Complete | Whole | Closed | Contradicted | Unsigned
 
 
 class Outcome(Enum):
@@ -136,6 +142,23 @@ class Knowledge:
         self.cards.put(self._next(CLUSTER, card, ()))
         return card.version
 
+    def renew(self, name: str) -> int:
+        """Write this host's log at a new version, even an empty one. Return the version before."""
+        before = self.topics[name].get(self.host)
+        self.topics[name].put(self._next(name, before, ()))
+        self.events.append(Whole(self.host))
+        return before.version
+
+    @property
+    def version(self) -> int:
+        """The version of this host's last write."""
+        return self._clock
+
+    def is_whole(self, name: str, owner: str) -> bool:
+        """Whether this host has all of an owner's records on a topic, by the owner's word."""
+        card, log = self.cards.logs.get(owner), self.topics[name].logs.get(owner)
+        return card is not None and is_whole(card, name, 0 if log is None else log.version)
+
     def remember(self, version: int) -> int | None:
         """Record a version that this host wrote in an earlier life.
 
@@ -175,8 +198,11 @@ class Knowledge:
         elif topic is self.cards and log.owner in topic.dead and log.version > topic.dead[log.owner].version:
             for each in self.topics.values():
                 each.revive(log.owner)
+        was_whole = self.is_whole(delta.topic, log.owner)
         topic.put(log)
         self._record_events(delta.topic, log, changes)
+        if not was_whole and self.is_whole(delta.topic, log.owner):
+            self.events.append(Whole(log.owner))
         return Outcome.APPLIED
 
     def _signature_problem(self, topic: Topic, log: Log) -> Outcome | None:

@@ -16,6 +16,9 @@ from contextlib import aclosing
 from plait.model.entities import LiveHost
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp, Living
 from plait.store.follow import Available, Unavailable
+from plait.tasks import wait_at_most
+
+_SLOW_STORE_S = 1.0
 
 
 class Gossiped:
@@ -113,12 +116,26 @@ class GossipLiving:
     ) -> None:
         self.gossiped = Gossiped()
         self.is_known = asyncio.Event()
-        """Set as soon as the leases are read, or the store can't be reached."""
+        """Set as soon as the leases are read, or the store can't be reached, or is slow (`wait_known`)."""
+        self._has_store = False
         self._leased = leased
         self._grace_s = grace_s
         self._on_leased = on_leased
         self._leases: dict[str, LiveHost] = {}
         self._callers: set[asyncio.Queue[HostEvent | str | None]] = set()
+
+    async def wait_known(self) -> None:
+        """Wait for the leases. The hosts of the state cache will do if the store is slow."""
+        await wait_at_most(self.is_known, _SLOW_STORE_S)
+        if self._leases and not self.is_known.is_set():
+            self.is_known.set()
+            self._on_leased(self._leases.values())
+        await self.is_known.wait()
+
+    def attended(self, name: str) -> LiveHost | None:
+        """Return a host's record if the store answers, and has the host's lease."""
+        leased = self._leases.get(name)
+        return leased if self._has_store and leased is not None and not leased.is_unattended else None
 
     def changed(self, host: str) -> None:
         """Note that the host's state by gossip has changed."""
@@ -175,7 +192,8 @@ class GossipLiving:
             case HostDown(name):
                 self._leases.pop(name, None)
                 self.gossiped.excuse(name, None)
-            case HostsKnown() | Unavailable():
+            case HostsKnown() | Unavailable() | Available():
+                self._has_store = not isinstance(event, Unavailable)
                 self.is_known.set()
         if self.is_known.is_set():
             self._on_leased(self._leases.values())

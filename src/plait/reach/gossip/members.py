@@ -5,6 +5,7 @@
     keys        the keys by which it can decrypt packets
     rests       its agent was stopped on purpose, its traffic goes on: for this many seconds it need not
     answer
+    whole       its logs after this version have all its endpoints
     +<topic>    it takes part there, since this version
 
 The version of a card is SWIM's incarnation: an accused host writes any change, and the higher version clears
@@ -22,6 +23,7 @@ AT = "at"
 HOST = "host"
 KEYS = "keys"
 RESTS = "rests"
+WHOLE = "whole"
 TAKES_PART = "+"
 
 
@@ -36,6 +38,14 @@ def is_current(card: Log, topic: str, version: int) -> bool:
     """
     since = card.get(TAKES_PART + topic)
     return version > card.version or (since is not None and since.isdigit() and version >= int(since))
+
+
+def is_whole(card: Log, topic: str, version: int) -> bool:
+    """Whether the owner has no records on a topic besides those of its log at `version` (0: no log)."""
+    after = card.get(WHOLE)
+    if after is None or not after.isdigit():
+        return False
+    return card.get(TAKES_PART + topic) is None or version > int(after)
 
 
 def place_of(card: Log) -> tuple[str, int] | None:

@@ -24,7 +24,7 @@ from plait.reach.gossip.knowledge import (
     rests_s,
 )
 from plait.reach.gossip.log import LIVES, Change, nothing
-from plait.reach.gossip.members import AT, RESTS, TAKES_PART, topics_of
+from plait.reach.gossip.members import AT, RESTS, TAKES_PART, WHOLE, topics_of
 from plait.reach.gossip.options import Timing
 from plait.reach.gossip.outbox import MOST_DATAGRAMS, Outbox, Outgoing, Rumours
 from plait.reach.gossip.unreachable import UnreachableHosts
@@ -137,6 +137,18 @@ class Node:
         """Write keys and values on a topic that is complete; None removes a key."""
         assert self.is_complete(topic), f"{topic!r} is not complete: wait for the event"
         self._write(topic, changes, now)
+
+    def declare_whole(self, now: float) -> None:
+        """Declare that this host's logs have all its records; call it again when a topic becomes complete.
+
+        Each topic gets a later log, even an empty one, so that other hosts can tell when they have it.
+        """
+        if WHOLE not in self._card:
+            self.describe([(WHOLE, b"%d" % self.know.version)], now)
+        after = int(self._card[WHOLE] or 0)
+        for name, topic in self.know.topics.items():
+            if name != CLUSTER and self.is_complete(name) and topic.get(self.host).version <= after:
+                self._spread(name, self.host, self.know.renew(name), now)
 
     def part(self, now: float, *, rests_s: float) -> None:
         """Announce that this host's agent ends. Its traffic goes on for `rests_s`; 0: the host ends, too."""

@@ -7,6 +7,9 @@ Rule 1: a received record is decoded when a listener asks for the next event: so
 block the event loop.
 Rule 2: a listener gets the state at the moment when it asks. A record that changed twice meanwhile is one
 event.
+Rule 3: beside the store, a host is `Covered` in a network once its whole log is here. It stays covered
+while its agent restarts or is dead, because its stored records get no better meanwhile.
+Rule 4: a host that keeps its lease but does not gossip is left to the store: its gossip port may be blocked.
 """
 
 import asyncio
@@ -24,6 +27,7 @@ from plait.model.entities import Endpoint, LiveHost
 from plait.net.gossip import joined
 from plait.reach.api import (
     Announced,
+    Covered,
     InSync,
     Interest,
     Left,
@@ -36,7 +40,7 @@ from plait.reach.api import (
 from plait.reach.gossip.authors import Authors
 from plait.reach.gossip.identity import identity
 from plait.reach.gossip.key_ring import KeyRing
-from plait.reach.gossip.knowledge import CLUSTER, Changed, Closed, Down, Event, Up
+from plait.reach.gossip.knowledge import CLUSTER, Changed, Closed, Complete, Down, Event, Up, Whole
 from plait.reach.gossip.liveness import GossipLiving
 from plait.reach.gossip.log import Change
 from plait.reach.gossip.members import HOST, KEYS
@@ -52,6 +56,9 @@ log = structlog.get_logger("plait.gossip")
 
 PATIENCE_S = 10.0
 """How long endpoints may wait to be announced; longer than a starting host waits for other members."""
+_CHECK_S = 1.0
+_PROBING_S = 3.0
+"""A lease's end is reported this much later at most, because the host's switch is probed first."""
 
 
 class _Listener:
@@ -61,6 +68,10 @@ class _Listener:
         self.wake = asyncio.Event()
         self.announced: dict[str, dict[str, Endpoint]] = {}
         self.in_sync: set[str] = set()
+        self.covered: dict[str, frozenset[str]] = {}
+        self.to_cover: dict[str, set[str]] = {}
+        """By network, the hosts that may have become covered."""
+        self.to_uncover: set[str] = set()
         self.to_check: OrderedDict[Place, None] = OrderedDict()
 
     def check(self, network: str, port: str) -> None:
@@ -71,6 +82,8 @@ class _Listener:
     def leave(self, network: str) -> None:
         del self.announced[network]
         self.in_sync.discard(network)
+        self.covered.pop(network, None)
+        self.to_cover.pop(network, None)
         for place in [place for place in self.to_check if place[0] == network]:
             del self.to_check[place]
 
@@ -80,7 +93,8 @@ class GossipReach:
 
     `rings` yields the keys that encrypt packets, and every change of them: all hosts have the same. `leased`:
     the live hosts by leases. `living` adds those by gossip; `run` waits until a caller follows it, because
-    leases have the addresses of other members. `on_state` gets "ok" or the problem.
+    leases have the addresses of other members. `on_state` gets "ok" or the problem. `is_alone`: the store
+    carries no endpoints.
     """
 
     def __init__(
@@ -94,8 +108,12 @@ class GossipReach:
         on_state: Callable[[str], None] = lambda state: None,
         timing: Timing | None = None,
         refusals: Refusals | None = None,
+        is_alone: bool = True,
     ) -> None:
         self.host = host
+        self._is_alone = is_alone
+        self._is_whole = False
+        self._left_to_store: set[str] = set()
         self.living = GossipLiving(leased, grace_s=options.grace_s, on_leased=self._leases_changed)
         self._authors = Authors(host, identity(options.identity_file))
         self.gossip = Gossip(
@@ -147,7 +165,7 @@ class GossipReach:
     async def _open(self) -> None:
         self._set_state("waiting for its keys from the store")
         await self._has_keys.wait()
-        await self.living.is_known.wait()
+        await self.living.wait_known()
         async for retry in Retry():
             try:
                 await self.gossip.open(
@@ -168,7 +186,24 @@ class GossipReach:
         self.gossip.describe(self._card.items())
         self._take_part()
         self._set_state("ok")
-        await asyncio.Event().wait()
+        await (asyncio.Event().wait() if self._is_alone else self._leave_silent_hosts_to_store())
+
+    async def _leave_silent_hosts_to_store(self) -> None:
+        """Apply rule 4 for ever. A host without a public key will not gossip again."""
+        assert self.gossip.node is not None
+        know = self.gossip.node.know
+        silent_s: dict[str, float] = {}
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            silent = know.cards.logs.keys() - know.members.awake.keys() - {self.host}
+            leased = [each for each in map(self.living.attended, silent) if each is not None]
+            silent_s = {each.name: silent_s.get(each.name, 0) + _CHECK_S for each in leased}
+            limit_s = self._options.grace_s + _PROBING_S
+            overdue = {each.name for each in leased if silent_s[each.name] > limit_s or not each.public_key}
+            before, self._left_to_store = self._left_to_store, self._left_to_store & silent | overdue
+            for host in before ^ self._left_to_store:
+                self._check_cover(host)
+                self._count_records(host)
 
     def _set_state(self, state: str) -> None:
         self._state = state
@@ -226,6 +261,12 @@ class GossipReach:
             for network in self._topics()
             for port, value in self._own_log(network)
         }
+
+    def declare_whole(self) -> None:
+        """Declare that all endpoints of this host are announced here, from now on."""
+        if not self._is_whole:
+            self._is_whole = True
+            self.gossip.declare_whole()
 
     async def _write(self, records: Iterable[tuple[Endpoint, bytes | None]]) -> None:
         changes: dict[str, list[Change]] = {}
@@ -306,6 +347,11 @@ class GossipReach:
                 for endpoint in self._records.winners(network):
                     listener.check(network, endpoint.port)
             self._take_part()
+        while listener.to_uncover:
+            # Before this plane withdraws a host's records, so that the store's replace them without a gap.
+            network = listener.to_uncover.pop()
+            if network in listener.covered and (covered := self._cover(listener, network, set())):
+                return covered
         while self._unread or listener.to_check:
             if not listener.to_check:
                 self._read_one()
@@ -313,11 +359,39 @@ class GossipReach:
             (network, port), _ = listener.to_check.popitem(last=False)
             if (event := self._difference(listener, network, port)) is not None:
                 return event
+        return self._next_summary(listener)
+
+    def _next_summary(self, listener: _Listener) -> Covered | InSync | None:
+        """Return the next event for a listener that has received all endpoints, or None."""
+        while listener.to_cover:
+            if (event := self._cover(listener, *listener.to_cover.popitem())) is not None:
+                return event
         for network in sorted(listener.announced.keys() - listener.in_sync):
             if self._is_complete(network):
+                if not self._is_alone and network not in listener.covered:
+                    return self._cover(
+                        listener, network, self.living.gossiped.alive | self.living.gossiped.dead
+                    )
                 listener.in_sync.add(network)
                 return InSync(network)
         return None
+
+    def _cover(self, listener: _Listener, network: str, hosts: set[str]) -> Covered | None:
+        """Decide anew whether `hosts` are covered. Return None if the listener knows the result."""
+        assert self.gossip.node is not None
+        know, before = self.gossip.node.know, listener.covered.get(network)
+        whole = frozenset(host for host in hosts if know.is_whole(network, host))
+        forgotten = {host for host in hosts if host not in know.cards.logs}
+        after = listener.covered[network] = whole.union(before or ()) - self._left_to_store - forgotten
+        return None if after == before else Covered(network, after)
+
+    def _check_cover(self, host: str) -> None:
+        for listener in self._listeners:
+            if host in self._left_to_store:
+                listener.to_uncover.update(listener.covered)
+            for network in listener.covered:
+                listener.to_cover.setdefault(network, set()).add(host)
+            listener.wake.set()
 
     def _difference(self, listener: _Listener, network: str, port: str) -> ReachEvent | None:
         announced, now = listener.announced[network], self._records.winner(network, port)
@@ -336,8 +410,11 @@ class GossipReach:
                     self.received += owner != self.host
                     self._unread[topic, owner, key] = value
                 case Changed(_, owner, key, value):
+                    self._check_cover(owner)
                     if key == HOST:
                         self._host_changed(owner, value)
+                case Whole(host):
+                    self._check_cover(host)
                 case Up(host):
                     self._set_alive(host, is_alive=True)
                 case Down(host):
@@ -352,6 +429,8 @@ class GossipReach:
             listener.wake.set()
         progress, self._progress = self._progress, asyncio.Event()
         progress.set()
+        if self._is_whole and any(isinstance(event, Complete) for event in events):
+            self.gossip.declare_whole()
 
     def _host_changed(self, host: str, value: bytes | None) -> None:
         record = self._refusals.decode(LiveHost, f"gossip//{host}", value)
@@ -372,9 +451,9 @@ class GossipReach:
         self._count_records(host)
 
     def _count_records(self, host: str) -> None:
-        """Let a host's records count while it is alive or excused."""
+        """Let a host's records count while it is alive or excused, and not left to the store."""
         gossiped = self.living.gossiped
-        counts = host in gossiped.alive or host in gossiped.excused
+        counts = (host in gossiped.alive or host in gossiped.excused) and host not in self._left_to_store
         self._mark_changed(self._records.host_up(host) if counts else self._records.host_down(host))
 
     def _read_one(self) -> None:

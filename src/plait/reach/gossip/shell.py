@@ -110,6 +110,11 @@ class Gossip:
             self.node.write(topic, changes, self.now)
             self.go_on()
 
+    def declare_whole(self) -> None:
+        if self.node is not None:
+            self.node.declare_whole(self.now)
+            self.go_on()
+
     def go_on(self) -> None:
         """Do all that is due, and set the timer for the next deadline."""
         node, now = self.node, self.now
