@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.engine import Engine
+from plait.agent.health.hosts import FollowedHosts
 from plait.agent.part import Part
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network, Port
@@ -65,6 +66,7 @@ class ReachPlanes(Part):
                 # By then, a host whose switch answers is known to forward without its agent.
                 agent_s=config.lease_ttl_s + (config.host_silence_s if config.unattended_ttl_s else 0),
                 rests_s=lambda: 0.0 if host_is_shutting_down() else config.stopped_ttl_s,
+                outlast=lambda host: driver.parts.get(FollowedHosts).outlast(host),
             ),
         )
         self.opened = open_reach(config.reach, options)

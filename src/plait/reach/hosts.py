@@ -52,6 +52,14 @@ than leases have, or knows them sooner, wraps the function that it gets.
 OnLosses = Callable[[HostReachability, Set[str]], None]
 """Gets the records of all hosts, also of unreachable ones, and the hosts whose verdict may have changed."""
 
+Outlast = Callable[[LiveHost], AsyncGenerator[bool, None]]
+"""Yields whether a host without an agent forwards, at each change. Ends when the host counts as dead."""
+
+
+async def never_outlasts(host: LiveHost) -> AsyncGenerator[bool, None]:
+    """The `Outlast` of an agent that does not probe other hosts."""
+    yield False
+
 
 async def living_hosts(
     store: Store,

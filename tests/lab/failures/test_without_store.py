@@ -8,7 +8,9 @@ from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import misled
 from tests.support.flowwatch import FlowWatch
 
+from plait.lab import netns
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
 from plait.lab.storage import CLIENT_PORT
 from plait.lab.waiting import wait_until
 
@@ -59,3 +61,24 @@ def test_withdrawn_endpoints_stay_withdrawn_through_an_outage_and_a_restart(pair
     pair.wait_ready(*pair.hosts, timeout_s=PATIENCE_S)
     changes = watch.stop()
     assert [each for each in changes if first.mac in str(each) or second.mac in str(each)] == []
+
+
+def is_kept(lab: Lab) -> bool:
+    return "keeping it while its switch answers" in lab.host("h1").agent_log.read_text()
+
+
+@pytest.mark.slow
+def test_a_killed_agent_costs_no_packet_while_the_store_is_down(pair: Lab) -> None:
+    near, far = pair.endpoints().values()
+    wait_until(lambda: near.reaches(far.v4), "h1 reaches h2")
+    pings = Pinger(near.namespace, [far.v4], interval_s=0.01).start()
+    with cut_off(pair, "h1"):
+        pair.host("h2").kill_agent()
+        wait_until(lambda: is_kept(pair) or misled(pair), "gossip gives h2 up", timeout_s=PATIENCE_S)
+        assert not misled(pair)
+        assert pings.wait_answered(50)
+        assert pings.stop(wait_s=10).lost == 0
+        netns.ip_batch(["link set h2 down"], namespace=pair.settings.fabric)
+        wait_until(lambda: misled(pair), "h1 withdraws the silent switch", timeout_s=PATIENCE_S)
+        netns.ip_batch(["link set h2 up"], namespace=pair.settings.fabric)
+        all_know_all(pair)

@@ -18,9 +18,10 @@ from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost
 from plait.model.reachability import PROBES_HOSTS
 from plait.model.view.view import View
-from plait.reach.hosts import HostDown, HostEvent, HostUp
+from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store import keys
 from plait.store.api import Put
+from plait.store.follow import Unavailable
 from plait.store.memory import MemoryStore
 
 FAR = LiveHost(name="far", vtep="172.16.0.2", abilities=(PROBES_HOSTS,))
@@ -52,6 +53,7 @@ class Scene:
             ttl_s=ttl_s,
             is_candidate=lambda host: host.name not in self.leases,
             publish=self.events.put_nowait,
+            has_gossip=True,
         )
 
     async def appears(self, host: LiveHost = FAR) -> None:
@@ -139,6 +141,30 @@ async def test_a_host_is_kept_without_the_store_but_not_beyond_its_time() -> Non
         await it.appears()
         it.store.lose()
         assert [await it.expires(), await it.events.get()] == [KEPT, DOWN]
+
+
+async def test_a_host_that_gossip_misses_follows_its_switch_until_it_is_deleted() -> None:
+    async with scene() as it:
+        await it.appears()
+        changes = it.hosts.outlast(FAR)
+        for is_up in (True, False, True):
+            it.underlay.is_up = is_up
+            assert await anext(changes) is is_up
+        await Intent(it.store).hosts.delete("far")
+        assert await anext(changes, None) is None
+
+
+async def test_hosts_of_the_state_cache_follow_their_switches_until_the_store_answers() -> None:
+    async with scene() as it:
+        await it.appears()
+        it.hosts.take(Unavailable("powered off"))
+        it.events.get_nowait()
+        for is_up, event in ((False, DOWN), (True, HostUp(FAR)), (False, DOWN)):
+            it.underlay.is_up = is_up
+            assert await it.events.get() == event
+        it.hosts.take(HostsKnown())
+        assert [await it.events.get(), await it.events.get()] == [HostUp(FAR), HostsKnown()]
+        await until(is_no_host_probed)
 
 
 async def test_no_more_hosts_are_kept_than_the_meter_of_echoes_has_room_for() -> None:

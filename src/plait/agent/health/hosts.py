@@ -21,7 +21,8 @@ from plait.agent.part import Part, Task
 from plait.model.entities import LiveHost
 from plait.model.reachability import PROBES_HOSTS, HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
-from plait.reach.hosts import SharedHosts, living_hosts
+from plait.reach.hosts import Outlast, SharedHosts, living_hosts, never_outlasts
+from plait.reach.opening import Plane
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver
@@ -59,6 +60,7 @@ class FollowedHosts(Part):
         self.subparts = Task(self.living.run), echoes
         self._losses = HostReachability()
         self._probes: HostProbes | None = None
+        self.outlast: Outlast = never_outlasts
         if not may_probe or not config.host_silence_s:
             return
         self._probes = HostProbes(echoes, silence_s=config.host_silence_s, reaches=reaches, testify=testify)
@@ -69,7 +71,9 @@ class FollowedHosts(Part):
             ttl_s=config.unattended_ttl_s,
             is_candidate=lambda host: host.name not in self._losses.records and reaches(host),
             publish=self.living.publish,
+            has_gossip=Plane.GOSSIP in config.reach,
         )
+        self.outlast = lambda host: (unattended.outlast if reaches(host) else never_outlasts)(host)
         self.living.on_event = unattended.take
         self.subparts += self._probes, unattended
         self.abilities = (PROBES_HOSTS,)

@@ -10,17 +10,21 @@ Rule 1: a host that was stopped, shut down, shut out or deleted is not kept. The
 an agent that was down learns it, too.
 Rule 2: this agent's option bounds the time, because the other host's flows grow outdated.
 Rule 3: a host that does not answer at first is not probed again.
+Rule 4: gossip's verdict on an agent counts like the end of its lease (`outlast`), which nobody sees while the
+store is unavailable.
+Rule 5: an agent that gossips and starts without the store probes the hosts of its state cache, because gossip
+has no verdict on a host that it has never heard.
 
 Limits: the timer is reset when this agent starts. Dead backends of such a host go unnoticed, because its
-agent made the health checks. While the store is unavailable, gossip gives a killed agent only the time of a
-lease.
+agent made the health checks.
 
 A member may write only its own records. Because of rule 2, a revoked host can't extend its stay.
 """
 
 import asyncio
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing, suppress
+from functools import partial
 from itertools import count
 from math import ceil
 
@@ -32,8 +36,9 @@ from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose
 from plait.model.entities import LiveHost
 from plait.model.reachability import PROBES_HOSTS
-from plait.reach.hosts import HostDown, HostEvent, HostUp
+from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store.api import Reader, StoreError
+from plait.store.follow import Unavailable
 
 log = structlog.get_logger("plait.hosts")
 
@@ -42,6 +47,8 @@ MAX_KEPT = 100
 RESTS_PER_READ = 10
 """The store is read again after this many pauses, about 5 s."""
 READ_TIMEOUT_S = 1.0
+ROUNDS_AFTER_GOSSIP = 5
+"""Few echoes, because they delay the withdrawal of a dead host, which has missed gossip's pings already."""
 
 
 class UnattendedHosts(Part):
@@ -59,6 +66,7 @@ class UnattendedHosts(Part):
         ttl_s: float,
         is_candidate: Callable[[LiveHost], bool],
         publish: Callable[[HostEvent], None],
+        has_gossip: bool = False,
     ) -> None:
         self._store = store
         self._echoes = echoes
@@ -69,7 +77,10 @@ class UnattendedHosts(Part):
         self._leased: dict[str, LiveHost] = {}
         self._kept: dict[str, LiveHost] = {}
         """A host is kept as long as its entry here is the very record with which that began."""
-        self._new: asyncio.Queue[LiveHost] = asyncio.Queue()
+        self._new: asyncio.Queue[Callable[[], Coroutine[None, None, None]]] = asyncio.Queue()
+        self._outlasting = 0
+        self._probes_cached = has_gossip
+        self._silent_cached: set[str] = set()
 
     def take(self, event: HostEvent) -> None:
         """Publish an event, unless it is the end of a lease that a host may outlive."""
@@ -81,46 +92,85 @@ class UnattendedHosts(Part):
                 last = self._leased.pop(name, None)
                 if last is not None and self._may_keep(last):
                     self._kept[name] = replace(last, is_unattended=True)
-                    self._new.put_nowait(self._kept[name])
+                    self._new.put_nowait(partial(self._keep, self._kept[name]))
                     return
+            case Unavailable() if self._probes_cached:
+                for host in list(filter(self._may_keep, self._leased.values()))[:MAX_KEPT]:
+                    self._new.put_nowait(partial(self._probe_cached, host))
+            case HostsKnown():
+                self._probes_cached = False
+                for name in self._silent_cached & self._leased.keys():
+                    self._publish(HostUp(self._leased[name]))
         self._publish(event)
 
     async def run(self) -> None:
         """Run for ever."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                tasks.create_task(self._keep(await self._new.get()), name="unattended host")
+                tasks.create_task((await self._new.get())(), name="unattended host")
+
+    async def outlast(self, host: LiveHost) -> AsyncGenerator[bool, None]:
+        """See `Outlast`."""
+        if not self._can_probe(host) or self._outlasting >= MAX_KEPT:
+            return
+        self._outlasting += 1
+        try:
+            if await self._echoes.answers(host, rounds=ROUNDS_AFTER_GOSSIP):
+                async with aclosing(self._answers(host, lambda: True)) as changes:
+                    async for is_up in changes:
+                        yield is_up
+        finally:
+            self._outlasting -= 1
+
+    def _can_probe(self, host: LiveHost) -> bool:
+        return self._ttl_s > 0 and host.name != self._echoes.here and PROBES_HOSTS in host.abilities
 
     def _may_keep(self, host: LiveHost) -> bool:
-        has_room = self._ttl_s > 0 and len(self._kept) < MAX_KEPT
-        is_probed = host.name != self._echoes.here and PROBES_HOSTS in host.abilities
-        return has_room and is_probed and self._is_candidate(host)
+        return len(self._kept) < MAX_KEPT and self._can_probe(host) and self._is_candidate(host)
 
     async def _keep(self, host: LiveHost) -> None:
+        is_up = True
+        async for is_up in self._answers(host, lambda: self._kept.get(host.name) is host):
+            self._publish(HostUp(host) if is_up else HostDown(host.name))
+        if self._kept.get(host.name) is host:
+            del self._kept[host.name]
+            if is_up:
+                self._publish(HostDown(host.name))
+
+    async def _answers(self, host: LiveHost, is_kept: Callable[[], bool]) -> AsyncGenerator[bool, None]:
+        """Yield whether the host's switch answers, at each change, until one of rules 1 to 3 applies."""
         clock = asyncio.get_running_loop().time
         until = clock() + self._ttl_s
         is_up: bool | None = None  # Not known yet.
         for rests in count():
             if clock() >= until or (rests % RESTS_PER_READ == 0 and await self._is_dismissed(host.name)):
-                break
+                return
             answers = await self._echoes.answers(host, rounds=1 if is_up is False else self._rounds)
-            if self._kept.get(host.name) is not host or (is_up is None and not answers):
-                break
+            if not is_kept() or (is_up is None and not answers):
+                return
             if answers != is_up:
-                self._report(host, answers)
+                self._log(host, answers)
+                yield answers
             is_up = answers
             await asyncio.sleep(REST_S)
-        if self._kept.get(host.name) is host:
-            del self._kept[host.name]
-            if is_up is not False:
-                self._publish(HostDown(host.name))
 
-    def _report(self, host: LiveHost, is_up: bool) -> None:
+    async def _probe_cached(self, host: LiveHost) -> None:
+        while True:
+            was_up = host.name not in self._silent_cached
+            is_up = await self._echoes.answers(host, rounds=self._rounds if was_up else 1)
+            if not self._probes_cached:
+                return
+            if is_up != was_up:
+                self._silent_cached ^= {host.name}
+                log.info("host of the last view probed", host=host.name, answers=is_up)
+                self._publish(HostUp(host) if is_up else HostDown(host.name))
+            await asyncio.sleep(REST_S)
+
+    def _log(self, host: LiveHost, is_up: bool) -> None:
         if is_up:
-            log.warning("the lease of a host has ended, keeping it while its switch answers", host=host.name)
+            log.warning("the agent of a host is silent, keeping it while its switch answers", host=host.name)
         else:
             log.warning("the switch of an unattended host is silent, withdrawing it", host=host.name)
-        self._publish(HostUp(host) if is_up else HostDown(host.name))
 
     async def _is_dismissed(self, name: str) -> bool:
         """Whether the host has left on purpose. False while the store is unavailable."""

@@ -1,8 +1,8 @@
 """The live hosts, by leases and by gossip: gossip knows sooner, and also while the store is unavailable.
 
     alive by gossip     the host is alive, whether it reaches the store or not
-    dead by gossip      the host is dead, at once; if its lease still exists `grace_s` later, its agent has
-                        stopped gossiping, and the lease decides
+    dead by gossip      the host is dead, unless its switch answers; if its lease still exists `grace_s`
+                        later, its agent has stopped gossiping, and the lease decides
     unknown to gossip   the lease decides
     unattended          gossip's verdict does not count, until the agent has its lease and gossips again
 
@@ -25,6 +25,7 @@ class Gossiped:
     """Hosts by gossip: their records, and which of them are alive or dead.
 
     `excused`: hosts that count although they may be dead, because their switches outlive their agents.
+    `kept`: likewise, where gossip has missed the agent before its lease was seen to end.
     """
 
     def __init__(self) -> None:
@@ -32,6 +33,7 @@ class Gossiped:
         self.alive: set[str] = set()
         self.dead: set[str] = set()
         self.excused: set[str] = set()
+        self.kept: dict[str, LiveHost] = {}
 
     def excuse(self, name: str, leased: LiveHost | None) -> None:
         """Decide anew whether a host is excused; `leased` is its record by the leases.
@@ -101,8 +103,8 @@ class HostStates:
             return self._gossiped.records.get(name, leased)
         ignored_until = self._ignored_until.get(name)
         if ignored_until is not None and (self._is_away or now < ignored_until):
-            return None
-        return leased
+            leased = None
+        return leased or self._gossiped.kept.get(name)
 
 
 class GossipLiving:

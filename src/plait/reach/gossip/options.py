@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from plait.reach.hosts import GRACE_S
+from plait.reach.hosts import GRACE_S, Outlast, never_outlasts
 
 DEFAULT_PORT = 7947
 
@@ -62,3 +62,4 @@ class GossipOptions:
     grace_s: float = GRACE_S
     agent_s: float = 10.0
     rests_s: Callable[[], float] = lambda: 0.0
+    outlast: Outlast = never_outlasts

@@ -43,7 +43,7 @@ from plait.reach.gossip.key_ring import KeyRing
 from plait.reach.gossip.knowledge import CLUSTER, Changed, Closed, Complete, Down, Event, Up, Whole
 from plait.reach.gossip.liveness import GossipLiving
 from plait.reach.gossip.log import Change
-from plait.reach.gossip.members import HOST, KEYS
+from plait.reach.gossip.members import HOST, KEYS, RESTS
 from plait.reach.gossip.options import GossipOptions, Timing
 from plait.reach.gossip.report import members_of
 from plait.reach.gossip.shell import Gossip
@@ -113,6 +113,8 @@ class GossipReach:
         self.host = host
         self._is_alone = is_alone
         self._is_whole = False
+        self._keeping: dict[str, asyncio.Task[None]] = {}
+        self._missed: asyncio.Queue[LiveHost] = asyncio.Queue()
         self._left_to_store: set[str] = set()
         self.living = GossipLiving(leased, grace_s=options.grace_s, on_leased=self._leases_changed)
         self._authors = Authors(host, identity(options.identity_file))
@@ -158,6 +160,9 @@ class GossipReach:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._follow_keys(), name="gossip keys")
                 tasks.create_task(self._open(), name="gossip")
+                while host := await self._missed.get():
+                    if host.name in self.living.gossiped.kept and host.name not in self._keeping:
+                        self._keeping[host.name] = tasks.create_task(self._keep(host), name="host kept")
         finally:
             await self.gossip.part(rests_s=self._options.rests_s())
             await self.gossip.close()
@@ -203,7 +208,8 @@ class GossipReach:
             before, self._left_to_store = self._left_to_store, self._left_to_store & silent | overdue
             for host in before ^ self._left_to_store:
                 self._check_cover(host)
-                self._count_records(host)
+                self._stop_keeping(host)
+                self._liveness_changed(host)
 
     def _set_state(self, state: str) -> None:
         self._state = state
@@ -380,7 +386,8 @@ class GossipReach:
         """Decide anew whether `hosts` are covered. Return None if the listener knows the result."""
         assert self.gossip.node is not None
         know, before = self.gossip.node.know, listener.covered.get(network)
-        whole = frozenset(host for host in hosts if know.is_whole(network, host))
+        heard = hosts & self.living.gossiped.alive | hosts & self.living.gossiped.dead
+        whole = frozenset(host for host in heard if know.is_whole(network, host))
         forgotten = {host for host in hosts if host not in know.cards.logs}
         after = listener.covered[network] = whole.union(before or ()) - self._left_to_store - forgotten
         return None if after == before else Covered(network, after)
@@ -447,13 +454,46 @@ class GossipReach:
         gossiped = self.living.gossiped
         (gossiped.alive if is_alive else gossiped.dead).add(host)
         (gossiped.dead if is_alive else gossiped.alive).discard(host)
+        self._stop_keeping(host)
+        if not is_alive and host in gossiped.records and not self._is_accounted_for(host):
+            gossiped.kept[host] = gossiped.records[host]
+            self._missed.put_nowait(gossiped.kept[host])
+        self._check_cover(host)
+        self._liveness_changed(host)
+
+    def _is_accounted_for(self, host: str) -> bool:
+        """Whether a silent host has announced its end, or is probed already because its lease has ended."""
+        node = self.gossip.node
+        has_parted = node is None or node.know.cards.get(host).get(RESTS) is not None
+        return has_parted or host in self.living.gossiped.excused
+
+    async def _keep(self, host: LiveHost) -> None:
+        """Count a dead member as unattended while its switch answers."""
+        kept = self.living.gossiped.kept
+        async with aclosing(self._options.outlast(host)) as changes:
+            async for forwards in changes:
+                kept.pop(host.name, None)
+                if forwards:
+                    kept[host.name] = structs.replace(host, is_unattended=True)
+                self._liveness_changed(host.name)
+        del self._keeping[host.name]
+        kept.pop(host.name, None)
+        self._liveness_changed(host.name)
+
+    def _stop_keeping(self, host: str) -> None:
+        self.living.gossiped.kept.pop(host, None)
+        if (task := self._keeping.pop(host, None)) is not None:
+            task.cancel()
+
+    def _liveness_changed(self, host: str) -> None:
         self.living.changed(host)
         self._count_records(host)
 
     def _count_records(self, host: str) -> None:
-        """Let a host's records count while it is alive or excused, and not left to the store."""
+        """Let a host's records count while it is alive, excused or kept, and not left to the store."""
         gossiped = self.living.gossiped
-        counts = (host in gossiped.alive or host in gossiped.excused) and host not in self._left_to_store
+        is_up = host in gossiped.alive or host in gossiped.excused or host in gossiped.kept
+        counts = is_up and host not in self._left_to_store
         self._mark_changed(self._records.host_up(host) if counts else self._records.host_down(host))
 
     def _read_one(self) -> None:
