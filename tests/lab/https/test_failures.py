@@ -8,6 +8,7 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free, serving
 from tests.lab.https.stage import Stage
 
+from plait.frontends.http import listen, whole
 from plait.lab import netns
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4
@@ -115,3 +116,10 @@ def test_the_firewall_of_the_host_does_not_close_the_ports(lab, stage: Stage, na
         assert stage.browser.request(name, stage.h1).status == 200
     finally:
         h1.run("iptables", "--wait", "-D", *rule)
+
+
+async def test_caddy_logs_no_poll_of_its_configuration(stage: Stage) -> None:
+    proxy = stage.proxies["h1"]
+    (socket,) = proxy.folder.glob("*.sock")
+    await whole(listen(socket, "GET", "/config/", b""), "/config/")
+    assert '"/config/"' not in proxy.log.read_text()

@@ -61,7 +61,8 @@ def idle(settings: ProxySettings) -> Json:
     }
     return {
         "admin": {"listen": f"unix/{settings.admin_socket}", "origins": [ADMIN_HOST]},
-        "logging": {"logs": {"default": {"exclude": ["admin.api"]}, "orders": failures}},
+        # Caddy logs each poll of the agent at INFO, and ignores `exclude` there (its pull request 6995).
+        "logging": {"logs": {"default": {"level": "WARN", "exclude": ["admin.api"]}, "orders": failures}},
     }
 
 
