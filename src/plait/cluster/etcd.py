@@ -43,6 +43,7 @@ EnvironmentFile=-{settings}
 Type=exec
 Restart=always
 RestartSec=2
+OOMScoreAdjust=-500
 """
 
 

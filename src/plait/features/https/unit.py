@@ -36,6 +36,7 @@ Type=notify
 ExecStart={caddy} run --resume --config {configuration}/caddy.json
 Restart=always
 RestartSec=1
+OOMScoreAdjust=-500
 TimeoutStopSec=15
 LimitNOFILE=1048576
 NetworkNamespacePath={namespace}
