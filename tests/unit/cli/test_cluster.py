@@ -3,8 +3,11 @@
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from plait.cluster import files
+from plait.model.codec import decode, encode
+from plait.model.entities import Port
 from plait.store import keys
 from plait.store.api import Put
 
@@ -55,3 +58,18 @@ def test_a_host_whose_join_ended_before_its_agent_ran_can_be_deleted(plait, flag
     plait.ok("host", "delete", "h2", *flags)
     assert keys.admitted("h2") not in plait.stored()
     assert "is not known" in plait("host", "delete", "h2", *flags).err
+
+
+def test_a_dead_host_is_deleted_by_force_with_its_containers_but_not_with_its_machines(plait) -> None:
+    plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24")
+    plait.ok("host", "create", "h2")
+    plait.ok("port", "create", "app", "--network", "web", "--host", "h2")
+    for key, item in plait.stored().items():
+        if key.startswith((keys.PORTS, keys.BOUND)):
+            plait.put(Put(key, encode(replace(decode(Port, item.value), workload="app"))))
+    plait.ok("port", "create", "vm", "--network", "web", "--host", "h2")
+    assert "still listed, because host 'h2' has 1 port" in plait.ok("host", "delete", "h2", "--force").out
+    plait.ok("port", "set", "vm", "--no-host")
+    assert plait.ok("host", "delete", "h2", "--force").out == "host h2 deleted\n"
+    assert (plait.ok("host", "list", "-q").out, plait.ok("port", "list", "-q").out) == ("", "vm\n")
+    plait.ok("audit")

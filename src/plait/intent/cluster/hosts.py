@@ -22,8 +22,9 @@ from plait.intent.commit.transactions import (
     remove_all,
 )
 from plait.intent.errors import InUse, NotFound, Taken, counted
+from plait.intent.ports.deletion import delete_ports
 from plait.model.codec import encode
-from plait.model.entities import Host
+from plait.model.entities import Host, Port
 from plait.model.external import HostSnatAddresses
 from plait.model.mesh import MeshHost
 from plait.model.pool import AgentlessHost
@@ -130,6 +131,12 @@ class Hosts:
         # At the end, because a host that leaves does all this itself, and has no right to afterwards.
         await self.store.commit([], [Delete(keys.admitted(name))])
         return host
+
+    async def delete_containers(self, name: str) -> None:
+        """Delete the ports that ended with a dead host. Those of virtual machines stay, and can be moved."""
+        ports = decode_all(Port, (await self.store.snapshot(keys.bound.prefix(name))).items)
+        ended = [each for each in ports if each.namespace or each.workload or each.is_auxiliary]
+        await delete_ports(self.store, ended, missing_is_fine=True)
 
     async def shut_out(self, name: str) -> None:
         """Take a living host's right to be a member, its connections to the store and its part in the mesh.

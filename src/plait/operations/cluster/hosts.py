@@ -1,7 +1,7 @@
 """`plait host`: the cluster's hosts, their labels and their WireGuard keys."""
 
 import time
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Literal, TypedDict
 
 import click
@@ -15,7 +15,7 @@ from plait.model.entities import Host
 from plait.model.host_uplink import is_private
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import Context, Operations, names_of, timeout_option
-from plait.operations.results import Columns, Result, deleted, detailed, named, tabulated
+from plait.operations.results import Columns, Result, detailed, named, tabulated
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreDenied
@@ -149,20 +149,41 @@ async def set_(
 @click.option(
     "--force",
     is_flag=True,
-    help="Also revoke running hosts, for example after a break-in; run this on a manager. Their ports "
-    "remain, but are down.",
+    help="Delete dead hosts with the ports of their containers. Revoke running hosts, for example after a "
+    "break-in; their ports remain, but are down. Run this on a manager.",
 )
 async def delete(context: Context, hosts: tuple[str, ...], force: bool) -> Result[list[HostRow]]:
     """Delete hosts that have no running agent and no ports, and revoke their certificates."""
     intent = context.intent
     found = [await _known_or_admitted(intent, each) for each in dict.fromkeys(hosts)]
+    lines = []
     for each in found:
+        name = each.host.name
+        if force:
+            await _revoke(intent, each)
+        try:
+            if force and _is_dead(each):
+                await intent.hosts.delete_containers(name)
+            await _delete(context, name)
+            lines.append(f"host {name} deleted")
+        except InUse as error:
+            if not force:
+                raise
+            lines.append(f"host {name} revoked, but still listed, because {error}")
+    return Result([host_row(each) for each in found], lines, "name")
+
+
+def _is_dead(state: HostState) -> bool:
+    """Whether a host has neither an agent nor a switch that is known to forward."""
+    return state.health is None and not state.host.is_unattended and (not state.alive or bool(state.lost_by))
+
+
+async def _revoke(intent: Intent, state: HostState) -> None:
+    name = state.host.name
+    has_access = state.agentless is not None or (await intent.store.get([keys.admitted(name)])).items
+    if has_access or not _is_dead(state):
         with suppress(NotFound):  # Its agent has never run.
-            if force:
-                await intent.hosts.shut_out(each.host.name)
-        with suppress(InUse) if force else nullcontext():
-            await _delete(context, each.host.name)
-    return deleted("host", [host_row(each) for each in found])
+            await intent.hosts.shut_out(name)
 
 
 async def _known_or_admitted(intent: Intent, name: str) -> HostState:
