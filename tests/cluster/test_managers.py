@@ -152,3 +152,54 @@ async def test_a_renewal_adds_the_source_of_a_new_route_to_the_certificate(clust
     await renewal.renew(cluster.files, time.time())
     assert certificates.addresses(cluster.files.server.read().certificate) == ["127.0.0.1", "192.0.2.7"]
     assert services.ETCD not in restarted
+
+
+def shift(cluster, pair, days: float) -> None:
+    """Replace a certificate by one for the same key that was signed so many days from now."""
+    was = pair.read()
+    name, now = certificates.common_name(was.certificate), time.time() + days * DAY_S
+    at = ["127.0.0.1"] if name.startswith(certificates.MANAGER) else []
+    pair.write(certificates.issue(cluster.files.authority.read(), name, now=now, addresses=at, key=was.key))
+
+
+@pytest.mark.parametrize("days", [-400, pytest.param(70, marks=pytest.mark.slow)])
+async def test_hosts_replace_certificates_that_are_not_valid_now(cluster, member, restarted, days):
+    files = cluster.files
+    for pair in (files.host, files.server, files.administrator, member.host):
+        shift(cluster, pair, days)
+    for each in (files, member):
+        former = each.host.read().key
+        await renewal.renew(each, time.time())
+        await cluster.opened(each).snapshot(keys.ADMITTED)
+        assert each.host.read().key != former
+    assert services.MANAGER in restarted
+
+
+@pytest.mark.slow
+async def test_an_expired_member_renews_although_it_could_not_save_its_new_keys(cluster, member, restarted):
+    for _ in range(2):
+        lost = certificates.request(certificates.new_key()).decode()
+        await joining.ask_any(member, AskToRenew(lost), Admitted)
+    shift(cluster, member.host, -400)
+    await renewal.renew(member, time.time())
+    await cluster.opened(member).snapshot(keys.ADMITTED)
+
+
+async def test_an_expired_certificate_is_renewed_only_for_a_members_recorded_key(cluster, member, restarted):
+    shift(cluster, member.host, -400)
+    own = member.host.read()
+    member.host.write(certificates.issue(cluster.files.authority.read(), "host:h1", now=1e9))
+    with pytest.raises(NotAdmitted, match="knows another key of host 'h1'"):
+        await renewal.renew(member, time.time())
+    member.host.write(own)
+    await cluster.store.commit([], [Delete(keys.admitted("h1"))])
+    with pytest.raises(NotAdmitted, match="no longer a member"):
+        await renewal.renew(member, time.time())
+
+
+@pytest.mark.slow
+async def test_a_manager_whose_clock_was_reset_keeps_its_certificates(cluster, restarted):
+    before = cluster.files.server.read()
+    with pytest.raises(services.MachineError, match="set this host's clock"):
+        await renewal.renew(cluster.files, 1e9)
+    assert cluster.files.server.read() == before

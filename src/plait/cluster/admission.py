@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from plait.cluster import certificates, tokens
-from plait.cluster.join_protocol import AskToJoin, AskToRenew
+from plait.cluster.join_protocol import AskToJoin, AskToRenew, AskToRevive
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out
@@ -130,7 +130,7 @@ async def promote(store: Store, host: str, secret: str, now: float) -> None:
 
 
 async def returned(
-    store: Store, host: str, asked: AskToRenew, address: str, *, signed_by: str, now: float
+    store: Store, host: str, asked: AskToRenew, address: str, *, proven_key: str, signed_by: str, now: float
 ) -> None:
     """Record a member's address and trusted CAs, and its new key if it requests a certificate.
 
@@ -142,7 +142,11 @@ async def returned(
         found = (await store.get([key])).items
         before = _member(found, host)
         after = msgspec.structs.replace(
-            before, address=address, trusts=asked.trusts, is_limited=before.is_limited or asked.is_limited
+            before,
+            proven_key=proven_key,
+            address=address,
+            trusts=asked.trusts,
+            is_limited=before.is_limited or asked.is_limited,
         )
         if asked.request:
             after = msgspec.structs.replace(
@@ -155,6 +159,17 @@ async def returned(
         return Plan(None, (KeyAt(key, found[key].revision),), writes)
 
     await carry_out(store, make, f"host {host!r}")
+
+
+async def check_key(store: Store, asked: AskToRevive) -> None:
+    """Raise NotPermitted unless the request is signed by a member's recorded key. Raises Invalid."""
+    check_name(asked.host)
+    member = _member((await store.get([keys.admitted(asked.host)])).items, asked.host)
+    if certificates.key_of(asked.request.encode()) not in (member.public_key, member.proven_key):
+        raise NotPermitted(
+            f"the cluster knows another key of host {asked.host!r}",
+            "join again with 'plait cluster join TOKEN'",
+        )
 
 
 async def resigned(store: Store, host: str) -> None:

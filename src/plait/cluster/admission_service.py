@@ -24,6 +24,7 @@ from plait.cluster.join_protocol import (
     AskToDelete,
     AskToJoin,
     AskToRenew,
+    AskToRevive,
     Authorities,
     Authority,
     Deleted,
@@ -42,7 +43,7 @@ log = structlog.get_logger("plait.manager")
 
 MAX_CONNECTIONS = 256
 
-_Question = AskAuthorities | AskToJoin | AskToRenew | AskForAuthority | AskToDelete
+_Question = AskAuthorities | AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete
 _Answer = Authorities | Admitted | Authority | Deleted | Refused
 
 
@@ -97,7 +98,11 @@ class Manager:
                 case AskToJoin():
                     return await self._join(question, address)
                 case AskToRenew():
-                    return await self._renew(_member(writer), question, address)
+                    return await self._renew(writer, question, address)
+                case AskToRevive(host=host, request=request):
+                    await admission.check_key(self._store, question)
+                    log.info("replaced a certificate that is not valid now", host=host, at=address)
+                    return await self._admitted(host, request, signer=self._files.signer())
                 case AskForAuthority(secret=secret):
                     host = _member(writer)
                     await admission.promote(self._store, host, secret, time.time())
@@ -120,7 +125,7 @@ class Manager:
             return Refused(f"the manager's store does not answer: {error}")
 
     async def _join(self, asked: AskToJoin, address: str) -> Admitted:
-        signer = self._signer()
+        signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
         permit = await admission.admit(self._store, asked, address, signed_by=name, now=time.time())
         # `Users.run` would also create the user, but the host uses the store immediately.
@@ -128,10 +133,14 @@ class Manager:
         log.info("admitted a host", host=asked.host, at=address)
         return await self._admitted(asked.host, asked.request, signer=signer, may_manage=permit.for_managers)
 
-    async def _renew(self, host: str, asked: AskToRenew, address: str) -> Admitted:
-        signer = self._signer()
+    async def _renew(self, writer: asyncio.StreamWriter, asked: AskToRenew, address: str) -> Admitted:
+        host = _member(writer)
+        key = certificates.key_in(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
+        signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
-        await admission.returned(self._store, host, asked, address, signed_by=name, now=time.time())
+        await admission.returned(
+            self._store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
+        )
         return await self._admitted(host, asked.request, signer=signer)
 
     async def _admitted(
@@ -150,13 +159,6 @@ class Manager:
             mesh_port=settings.mesh_port,
             mesh_network=settings.mesh_network,
         )
-
-    def _signer(self) -> Identity:
-        """Return the CA whose key this manager has."""
-        both = self._files.authority.read()
-        known = (each.encode() for each in certificates.each_of(both.certificate.decode()))
-        (own,) = (each for each in known if certificates.is_key_of(both.key, each))
-        return Identity(own, both.key)
 
 
 def _member(writer: asyncio.StreamWriter) -> str:

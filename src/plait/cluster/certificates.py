@@ -168,6 +168,17 @@ def key_of(request: bytes) -> str:
     return hashlib.sha256(_requested(request).public_bytes(_PEM, _SUBJECT)).hexdigest()
 
 
+def key_in(der: bytes) -> str:
+    """Return the same hash as `key_of`, for the certificate of a TLS peer."""
+    public = x509.load_der_x509_certificate(der).public_key()
+    return hashlib.sha256(public.public_bytes(_PEM, _SUBJECT)).hexdigest()
+
+
+def is_valid(certificate: bytes, now: float) -> bool:
+    """Whether a certificate's lifetime has begun, and has not ended."""
+    return _certificate(certificate).not_valid_before_utc.timestamp() <= now < expires_at(certificate)
+
+
 def expires_at(certificate: bytes) -> float:
     return _certificate(certificate).not_valid_after_utc.timestamp()
 

@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.cluster.certificates import Identity
+from plait.cluster.certificates import Identity, each_of, is_key_of
 from plait.input_file import read_key_pair
 from plait.net.files import replace_file
 
@@ -151,6 +151,12 @@ class Files:
     @property
     def is_manager(self) -> bool:
         return self.authority.key.exists()
+
+    def signer(self) -> Identity:
+        """Return the CA whose key this manager has, which during a rotation may not be the first."""
+        both = self.authority.read()
+        known = [each.encode() for each in each_of(both.certificate.decode())]
+        return Identity(next((each for each in known if is_key_of(both.key, each)), known[0]), both.key)
 
     def check_room(self) -> None:
         """Raise OSError if the files could not be written. The check leaves no file behind."""

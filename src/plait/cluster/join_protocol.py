@@ -62,6 +62,16 @@ class AskToRenew(Question, frozen=True, tag="renew"):
     is_limited: bool = False
 
 
+class AskToRevive(Question, frozen=True, tag="revive"):
+    """A request for a certificate, from a member whose own is not valid now, and so can't authenticate it.
+
+    `request` is a CSR for the member's present key. A replay yields a certificate that is useless without it.
+    """
+
+    host: str
+    request: str
+
+
 class AskToDelete(Question, frozen=True, tag="delete"):
     """A request to delete the member itself or an idle host, whose records the member may not write."""
 
@@ -183,7 +193,7 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
     except TimeoutError:
         raise NoAnswer(f"no manager answers at {at}: allow TCP port {port} in the firewall") from None
     except ssl.SSLCertVerificationError as error:
-        raise NotAdmitted(f"the manager at {at} has no valid certificate: {error.verify_message}") from None
+        raise NoAnswer(f"the manager at {at} has no valid certificate: {error.verify_message}") from None
     except ssl.SSLError as error:
         raise NoAnswer(f"no manager answers at {at}: {error.reason}") from None
     except (OSError, ValueError) as error:

@@ -6,7 +6,7 @@ The host's files are written last, so an interrupted join leaves nothing behind 
 from plait.cluster import certificates, etcd, join_protocol, options
 from plait.cluster.certificates import Identity
 from plait.cluster.files import Files, write
-from plait.cluster.join_protocol import JOIN_PORT, A, Admitted, AskToJoin, NotAdmitted, Question
+from plait.cluster.join_protocol import JOIN_PORT, A, Admitted, AskToJoin, AskToRevive, NotAdmitted, Question
 from plait.cluster.tokens import Token
 
 
@@ -51,12 +51,11 @@ def trusted_by(files: Files) -> tuple[str, ...]:
 async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
     """Try the managers in turn, until one answers or refuses."""
     trusted = files.authorities.read_text()
+    member = None if isinstance(question, AskToRevive) else files.host
     reasons = []
     for manager in options.managers(files):
         try:
-            return await join_protocol.ask(
-                manager, JOIN_PORT, question, kind, trusted=trusted, member=files.host
-            )
+            return await join_protocol.ask(manager, JOIN_PORT, question, kind, trusted=trusted, member=member)
         except join_protocol.NoAnswer as error:
             reasons.append(str(error))
     raise NotAdmitted(

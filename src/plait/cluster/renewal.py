@@ -1,6 +1,7 @@
 """The timer on each member that renews certificates, and follows changes of the CAs and the managers.
 
-A manager signs its own certificates. The agent, the API and the manager's service restart with the new ones,
+A manager signs its own certificates before it asks anyone, because an expired one opens no connection.
+The agent, the API and the manager's service restart with the new ones,
 which loses no packet. etcd reloads certificates by itself, but reads the CAs only when it starts, so its
 members restart one at a time.
 """
@@ -13,9 +14,11 @@ from plait.cluster.join_protocol import (
     Admitted,
     AskForAuthority,
     AskToRenew,
+    AskToRevive,
     Authority,
     NotAdmitted,
 )
+from plait.cluster.services import MachineError
 from plait.cluster.steps import carry_out
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, KeyAt, Put
@@ -26,6 +29,11 @@ _RESTARTS_WITHIN_S = 60.0
 async def renew(files: Files, now: float) -> None:
     """Renew whatever is due on this member. Raises NotAdmitted if no manager answers."""
     etcd.update_unit(files)
+    was_invalid = not certificates.is_valid(files.host.certificate.read_bytes(), now)
+    if files.is_manager:
+        sign_own(files, now)
+    elif was_invalid:
+        await _revive(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     told = await joining.ask_any(files, question, Admitted)
     signing = certificates.each_of(told.authorities)[0].encode()
@@ -35,7 +43,7 @@ async def renew(files: Files, now: float) -> None:
     # A promotion that was interrupted has left the key, but no etcd.
     if files.is_manager and files.etcd_authorities.exists():
         await _renew_manager(files, signing, now, is_new=is_new)
-    is_due = certificates.needs_renewal(files.host.certificate.read_bytes(), signing, now)
+    is_due = was_invalid or certificates.needs_renewal(files.host.certificate.read_bytes(), signing, now)
     if is_due:
         key = certificates.new_key()
         question = AskToRenew(certificates.request(key).decode(), trusts=joining.trusted_by(files))
@@ -45,6 +53,34 @@ async def renew(files: Files, now: float) -> None:
     if options.change(files, {"store": url}) or is_due or is_new:
         services.restart_running(services.AGENT, services.API)
     await _follow_encryption(files, told.encryption)
+
+
+def sign_own(files: Files, now: float) -> None:
+    """Sign again each certificate of this manager that is not valid now. Raises MachineError."""
+    pairs = (each for each in (files.host, files.administrator, files.server) if each.certificate.exists())
+    invalid = [each for each in pairs if not certificates.is_valid(each.certificate.read_bytes(), now)]
+    if not invalid:
+        return
+    signer = files.signer()
+    if not certificates.is_valid(signer.certificate, now):
+        raise MachineError(
+            "the cluster's CA is not valid at this time: set this host's clock, for example with "
+            "'timedatectl set-ntp true'"
+        )
+    for pair in invalid:
+        own = pair.read()
+        name = certificates.common_name(own.certificate)
+        at = certificates.addresses(own.certificate) if pair == files.server else ()
+        pair.write(certificates.issue(signer, name, now=now, addresses=at, key=own.key))
+    services.restart_running(services.MANAGER)
+
+
+async def _revive(files: Files) -> None:
+    """Fetch a valid certificate for this member's present key."""
+    key = files.host.read().key
+    question = AskToRevive(str(options.read(files)["host"]), certificates.request(key).decode())
+    told = await joining.ask_any(files, question, Admitted)
+    files.host.write(Identity(told.certificate.encode(), key))
 
 
 async def _follow_encryption(files: Files, wanted: str) -> None:

@@ -24,7 +24,8 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
 
     `public_key`: a hash of the key that it is for. `permit`: a hash of the token that admitted it. `address`:
     where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: its version of
-    Plait needs no right to other hosts' records, and never gets it back.
+    Plait needs no right to other hosts' records, and never gets it back. `proven_key`: a hash of the key
+    with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
     """
 
     kind: ClassVar[str] = "admission"
@@ -38,6 +39,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     trusts: tuple[str, ...] = ()
     is_manager: bool = False
     is_limited: bool = False
+    proven_key: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")

@@ -76,12 +76,13 @@ def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
         yield error(f"{name} can't be used ({failure})", f"restore the file, or {replace}")
         return
     begins, ends = found.not_valid_before_utc, found.not_valid_after_utc
+    renew = _RENEW if files else replace
     if now > ends.timestamp():
-        yield error(f"{name} expired at {_text(ends)}", f"if this host's clock is right, {replace}")
+        yield error(f"{name} expired at {_text(ends)}", f"if this host's clock is right, {renew}")
     elif now < begins.timestamp():
-        yield error(f"{name} is not valid before {_text(begins)}", "set this host's clock")
+        yield error(f"{name} is not valid before {_text(begins)}", f"set this host's clock, or else {renew}")
     elif ends.timestamp() - now < min(_WARN_DAYS * DAY_S, (ends - begins).total_seconds() / 4):
-        yield warning(f"{name} expires at {_text(ends)}", _RENEW if files else replace)
+        yield warning(f"{name} expires at {_text(ends)}", renew)
     if files and not any(is_signed_by(pem, each.encode()) for each in authorities):
         yield error(f"no CA in {files.authorities} has signed {name}", replace)
     if (mode := stat.S_IMODE(pair.key.stat().st_mode)) & stat.S_IROTH:

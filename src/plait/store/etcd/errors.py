@@ -22,6 +22,7 @@ _NOT_DONE = (
 _REASONS = (
     (r"timed out|tcp handshaker shutdown", "no answer"),
     (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", "its certificate has expired"),
+    (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", "its certificate is not valid yet: check both clocks"),
     (r"CERTIFICATE_VERIFY_FAILED", "its certificate is not signed by the given CA"),
     (r"Hostname Verification", "its certificate is for another name"),
     (r"Unwrap failed|DATA_CORRUPTED|alert", "it refuses our certificate, or wants one: check cert and key"),
