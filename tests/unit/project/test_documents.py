@@ -52,6 +52,13 @@ def test_commands_and_their_options_exist(document: Path) -> None:
         assert not unknown, f"{document.name}: 'plait {' '.join(words)}' has no {', '.join(unknown)}"
 
 
+def test_no_page_installs_docker_over_the_one_that_a_server_has() -> None:
+    """apt removes docker-ce to install docker.io."""
+    for document in DOCUMENTS:
+        for line in re.findall(r".*apt(?:-get)? install .*docker\.io.*", document.read_text()):
+            assert line.endswith("command -v docker || apt-get install docker.io"), document.name
+
+
 def test_make_targets_that_are_named_exist() -> None:
     targets = set(" ".join(re.findall(r"^([a-z][a-z -]*):", (ROOT / "Makefile").read_text(), re.M)).split())
     for document in DOCUMENTS:
