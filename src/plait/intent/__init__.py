@@ -1,6 +1,7 @@
 """The intent API of all frontends: it checks a request, claims names and addresses, and commits once.
 
 intent.py  all operations as one object; frontends call it
+exports.py the types in its signatures, which this package exports
 
 connectivity.py  the objects of a connectivity test
 paging.py        one page of a list, read from an index
@@ -19,7 +20,11 @@ commit/    how a change is planned and committed
 Imports go down this list only; `make lint` holds that.
 """
 
+from importlib import import_module
+from typing import Any
+
 from plait.intent.errors import Ambiguous, Clash, Full, IntentError, InUse, NotFound, NotUp, Stale, Taken
+from plait.intent.exports import MODULES
 from plait.intent.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
 from plait.store import keys
@@ -36,9 +41,17 @@ __all__ = [
     "NotUp",
     "PortSpec",
     "Stale",
+    "Store",
     "Taken",
     "audit",
 ]
+__all__ += list(MODULES)
+
+
+def __getattr__(name: str) -> Any:
+    if name not in MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(MODULES[name]), name)
 
 
 async def audit(store: Store) -> list[str]:

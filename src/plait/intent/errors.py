@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from plait import former_names
+
 
 def counted(count: int, thing: str) -> str:
     """Like "1 port" or "3 addresses"."""
@@ -76,3 +78,6 @@ class NotConfirmed(IntentError):
 
 class Clash(IntentError):
     """Routers would reach overlapping subnets, or their routes would form a loop."""
+
+
+former_names.restore(__name__)

@@ -25,6 +25,7 @@ INTENT = {
     "cluster.silent_hosts",
     "closing",
     "errors",
+    "exports",
     "intent",
     "lookup.known_hosts",
     "lookup.listing",

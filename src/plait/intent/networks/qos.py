@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from plait import former_names
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import IntentError
 from plait.intent.external.floating import FloatingAddresses
@@ -86,3 +87,6 @@ class Limits(InProject):
                 return await self._resolve(Network, ref)
             case QosTarget.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)
+
+
+former_names.restore(__name__)
