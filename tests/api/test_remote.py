@@ -43,6 +43,8 @@ def plait(served, member, monkeypatch, capsysbinary, tmp_path):
         ("port ls --sort -name -o wide", 0),
         ("-o yaml router inspect rtr", 0),
         ("export", 0),
+        ("port list --network x --network net", 0),
+        ("port set web --enabled --timeout 5", 0),
         ("port list --help", 0),
         ("port", 0),
         ("why web db-1 --port 22", 1),
@@ -168,9 +170,20 @@ def test_a_request_adds_a_rule_for_each_domain(served):
         assert not member("POST", path, {"direction": "egress", "domain": domain}).ok, domain
 
 
-def test_a_request_adds_a_rule_only_if_it_names_something(served):
+def test_a_request_gets_a_warning_for_a_rule_that_names_nothing(served):
     member = served.client("member")
     member.ok("POST", "groups", {"name": "listed"})
-    assert member("POST", "groups/listed/rules").status_code == 422
+    assert "allows all traffic" in member("POST", "groups/listed/rules").headers["Plait-Warning"]
     made = member.ok("POST", "groups/listed/rules", {"protocol": "tcp", "port": "80,443"})
     assert [each["ports"] for each in made] == ["80", "443"]
+
+
+def test_the_client_asks_before_the_server_resets_a_gateway(served, plait, monkeypatch):
+    monkeypatch.setenv("PLAIT_TOKEN", served.client("member", "reset").token)
+    line = "router set-gateway edge provider/outside"
+    assert plait("router create edge")[0] == plait(f"{line} --v6 nat66")[0] == 0
+    monkeypatch.setattr(Session, "can_ask", True)
+    for typed, code in (("n", 1), ("y", 0)):
+        monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+        answer = plait(line)
+        assert (answer[0], b"would lose --v6 nat66" in answer[2]) == (code, True)

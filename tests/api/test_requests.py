@@ -34,10 +34,9 @@ def member(served):
         ("DELETE networks/net?force=false&force=true", "", "'force' is given twice"),
         ("GET ports", '{"network": "net"}', "takes no body"),
         ("GET ports?limit=1&limit=2", "", "'limit' is given twice"),
-        ("GET ports?limit=1&watch=true", "", "'watch' and 'limit' exclude each other"),
+        ("GET ports?order=id", "", "give 'name'"),
         ("GET /topology", '{"project": "x"}', "takes no body"),
         ("GET /events?after=1&after=2", "", "'after' is given twice"),
-        ("GET /session?project=x", "", "no field 'project'"),
         ("POST /commands?project=x", '{"args": ["group", "create", "g"]}', "put 'project' into the body"),
         ("POST apply?dry_run=true", '{"files": ["groups: {g: {}}"]}', "put 'dry_run' into the body"),
         ("POST apply?dryRun=1", '{"files": ["groups: {g: {}}"]}', "put 'dry_run' into the body"),
@@ -61,9 +60,8 @@ def test_input_that_would_be_dropped_is_refused(served, member, request_line, bo
     assert served.records() == before
 
 
-def test_a_rule_without_a_body_is_refused(member):
-    response = member("POST", "groups/grp/rules")
-    assert (response.status_code, "name a protocol" in response.json()["detail"]) == (422, True)
+def test_the_session_ignores_a_query(member):
+    assert member.ok("GET", "/session?_=1") == member.ok("GET", "/session")
 
 
 def test_a_condition_that_is_not_checked_is_refused(member):
@@ -257,3 +255,35 @@ def test_forwarded_headers_count_only_on_a_port_without_tls(served, member, tmp_
             assert (
                 "Secure" in client("POST", "/session", headers=headers).headers["Set-Cookie"]
             ) == is_secure
+
+
+def test_a_field_without_an_effect_gets_a_warning(member):
+    made = member("POST", "ports", {"name": "patient", "network": "net", "wait": False, "timeout": 30})
+    assert (made.status_code, made.headers["Plait-Warning"]) == (
+        201,
+        "'timeout' has no effect without 'wait'",
+    )
+    with member("GET", "ports?limit=1&watch=true", stream=True) as stream:
+        assert stream.headers["Plait-Warning"] == "'limit' has no effect with 'watch'"
+
+
+def test_filtered_pages_follow_the_order_of_names_on_request(served):
+    client, names, after = served.client("member"), [], ""
+    client.ok("POST", "networks", {"name": "web"})
+    client.ok("POST", "ports", {"name": "p", "network": "web", "count": 9})
+    while after is not None:
+        page = client.ok("GET", "ports", {"network": "web", "limit": 2, "order": "name", "after": after})
+        names, after = names + [each["name"] for each in page["items"]], page["next"]
+    assert names == [f"p-{number}" for number in range(1, 10)]
+
+
+@pytest.mark.parametrize(
+    ("text", "remedy"),
+    [
+        ("groups: {g: {rules: [{name: a}, {port: 1/tcp}]}}", "write 'protocol: any' if that is meant, or"),
+        ("groups: {g: {rules: [{deny: true}]}}", "write 'action: deny'"),
+        ("connections: [{connect: a}]", "write 'connect: [A, B]' or 'disconnect: [A, B]'"),
+    ],
+)
+def test_a_remedy_is_not_cut_at_a_colon_of_its_own(member, text, remedy):
+    assert member("POST", "apply", {"files": [text]}).json()["way_out"].startswith(remedy)

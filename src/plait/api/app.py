@@ -121,7 +121,6 @@ class Api:
 
 
 async def _caller(admitted: AdmittedRequest) -> Response:
-    handlers.refuse_misplaced(admitted)
     return json_response(admitted.caller)
 
 

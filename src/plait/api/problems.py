@@ -7,12 +7,14 @@ from typing import ClassVar, TypedDict
 import click
 
 from plait.intent.errors import IntentError, NotFound
+from plait.manifest.text.nodes import Misstated
 from plait.model.checks import Invalid
 from plait.store.api import StoreDenied, StoreError
 
 MEDIA_TYPE = "application/problem+json"
 EXPECTED = (IntentError, Invalid, StoreError, click.ClickException)
 """Errors that are an answer, and no fault of the server."""
+_COLON_OR_QUOTE = re.compile(r"""(?<!\w)'(?:\\.|[^'\\])*'(?!\w)|"[^"]*"|`[^`]*`|\([^()]*\)|\{[^{}]*\}|: """)
 
 
 class Problem(TypedDict):
@@ -86,6 +88,11 @@ def problem_of(error: BaseException) -> Problem:
             return _problem(
                 "refused" if type(error) is IntentError else kind, status, error.problem, error.way_out
             )
+        case Misstated():
+            return _problem("invalid", 422, *_split(str(error), start=len(f"{error.place}: ")))
+        case click.BadParameter() if error.message:
+            message = error.format_message()
+            return _problem("invalid", 422, *_split(message, start=message.find(error.message)))
         case Invalid():
             return _problem("invalid", 422, *_split(str(error)))
         case click.UsageError():
@@ -121,7 +128,10 @@ def _problem(kind: str, status: int, problem: str, way_out: str | None) -> Probl
     )
 
 
-def _split(message: str) -> tuple[str, str | None]:
-    """Return the problem and the remedy of a message, which the last colon separates."""
-    problem, colon, way_out = message.rpartition(": ")
-    return (problem, way_out) if colon else (message, None)
+def _split(message: str, *, start: int = 0) -> tuple[str, str | None]:
+    """Return the problem and the remedy of a message. The text before `start` only names a place.
+
+    The last colon outside quotes and brackets separates the two.
+    """
+    colons = [each for each in _COLON_OR_QUOTE.finditer(message, start) if each[0] == ": "]
+    return (message[: colons[-1].start()], message[colons[-1].end() :]) if colons else (message, None)

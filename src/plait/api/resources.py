@@ -69,7 +69,7 @@ _CORE = (
     Resource("GET", _ROUTER + "/peers", router["peer list"]),
     Resource("POST", _ROUTER + "/peers", router["peer add"]),
     Resource("DELETE", _ROUTER + "/peers/{peer:path}", router["peer remove"]),
-    Resource("PUT", _ROUTER + "/gateway", router["set-gateway"]),
+    Resource("PUT", _ROUTER + "/gateway", router["set-gateway"], without=("yes",)),
     Resource("DELETE", _ROUTER + "/gateway", router["unset-gateway"]),
     *collection(_FLOATING, floating),
     *_qos(_FLOATING, "floating"),

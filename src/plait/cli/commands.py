@@ -1,14 +1,14 @@
 """Commands and their groups: aliases, suggestions after a typo, imports on use, and checks of options."""
 
 import importlib
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any
 
 import click
 from click.core import ParameterSource
 
+from plait.cli.repeated_options import check_options
 from plait.cli.session import Session, shared_options, socket_option
 from plait.operations.operation import Operation, Operations, examples, examples_of
 
@@ -44,12 +44,13 @@ class Group(click.Group):
         if command is not None and not ctx.resilient_parsing:
             # The options of a group that is a command itself, like `api`, don't reach the commands below it.
             for option in given(ctx, *(each.name or "" for each in self.params if each.expose_value)):
-                raise click.UsageError(
-                    f"{option} is an option of '{ctx.command_path}' itself: "
-                    f"give the options of {command.name!r} after its name",
-                    ctx,
-                )
-            check_options(command, rest, ctx)
+                problem = f"{option} is an option of '{ctx.command_path}' itself"
+                if any(option in each.opts for each in command.params):
+                    raise click.UsageError(
+                        f"{problem}: give the options of {command.name!r} after its name", ctx
+                    )
+                ctx.obj.warn(f"{problem}, and has no effect on {command.name!r}")
+            check_options(click.Context(command, ctx, command.name), rest)
         # The path of a command has its own name, whichever alias led to it.
         return None if command is None else command.name, command, rest
 
@@ -98,7 +99,7 @@ class LazyGroup(Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not ctx.resilient_parsing:
-            check_options(self, args, ctx.parent)
+            check_options(ctx, args)
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -179,57 +180,8 @@ def refuse_given(*names: str, beside: str) -> None:
         raise click.UsageError(f"{option} and {beside} exclude each other: give only one")
 
 
-def check_options(command: click.Command, words: Sequence[str], parent: click.Context | None) -> None:
-    """Raise UsageError if `words` give two different values to one setting of `command`.
-
-    click would keep only the last value of an option, and the last one of flags that contradict each other.
-    """
-    options = sum(word.startswith("-") for word in words)
-    if options < 2 or (isinstance(command, click.Group) and not words[0].startswith("-")):
-        return  # Most lines need no second parse.
-    settings = defaultdict[str | None, dict[object, str]](dict)
-    for option, spelling, value in _occurrences(command, words):
-        if is_repeatable(option):
-            continue
-        if option.name == "quiet":
-            settings["output_option"]["name"] = spelling
-        elif option.is_flag:
-            settings[option.name][option, spelling in option.opts] = spelling
-        else:
-            settings[option.name][value] = f"{spelling} {value[:60]!r}"
-    for first, second, *_ in (each.values() for each in settings.values() if len(each) > 1):
-        ctx = click.Context(command, parent, command.name if parent else "plait")
-        raise click.UsageError(f"{first} and {second} exclude each other: give only one", ctx)
-
-
-def is_repeatable(option: click.Option) -> bool:
-    """Whether every value of the option counts."""
-    return option.multiple or getattr(option, "collects_values", False)
-
-
-def _occurrences(command: click.Command, words: Sequence[str]) -> Iterator[tuple[click.Option, str, str]]:
-    """Yield the option, its spelling and its value (empty for a flag) for each option in `words`."""
-    options = {
-        spelling: each
-        for each in command.params
-        if isinstance(each, click.Option)
-        for spelling in (*each.opts, *each.secondary_opts)
-    }
-    # click's own parser reads the words, for a command that keeps every value of every spelling.
-    recorders: list[click.Parameter] = [
-        click.Option([spelling, f"option{number}"], count=option.is_flag, multiple=not option.is_flag)
-        for number, (spelling, option) in enumerate(options.items())
-    ]
-    recorded = click.Command(None, params=recorders, add_help_option=False).make_context(
-        None,
-        list(words),
-        resilient_parsing=True,
-        ignore_unknown_options=True,
-        allow_interspersed_args=command.context_settings.get(
-            "allow_interspersed_args", command.allow_interspersed_args
-        ),
-    )
-    for number, (spelling, option) in enumerate(options.items()):
-        values = recorded.params[f"option{number}"]
-        for value in ([""] if values else []) if option.is_flag else values or ():
-            yield option, spelling, value
+def ignore_given(*names: str, beside: str) -> None:
+    """Warn if the running command has one of the named options, which mean nothing `beside` another."""
+    ctx = click.get_current_context()
+    for option in given(ctx, *names):
+        ctx.obj.warn(f"{option} has no effect with {beside}")

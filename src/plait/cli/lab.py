@@ -60,7 +60,7 @@ def _printer() -> Printer:
 def lab(ctx: click.Context) -> None:
     """Run a cluster on this machine: each host is a network namespace with a real Open vSwitch and agent."""
     for option in given(ctx.find_root(), "store_option", "project_option"):
-        raise click.UsageError(f"a lab has its own store and project: leave out {option}")
+        ctx.obj.warn(f"{option} has no effect here, because a lab has its own store and project")
     ctx.with_resource(ctx.ensure_object(Session).progress())
 
 

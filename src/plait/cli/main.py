@@ -30,7 +30,7 @@ _CORE_COMMANDS = {
     "network": ("operations.project.networks", "Layer-2 networks: create, list, show, set, delete."),
     "subnet": ("operations.project.subnets", "IP prefixes of networks, with DHCP settings."),
     "port": ("cli.port_plug", "Network ports of containers and VMs."),
-    "router": ("operations.project.routers", "Routers between subnets, with SNAT and peering."),
+    "router": ("cli.routers", "Routers between subnets, with SNAT and peering."),
     "floating": ("operations.project.external", "Floating IPs: external addresses of single ports."),
     "publish": ("operations.project.external", "Publish a TCP or UDP port to the outside (DNAT)."),
     "unpublish": ("operations.project.external", "Remove published ports."),

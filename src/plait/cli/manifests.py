@@ -40,13 +40,13 @@ class _Apply(OperationCommand):
             return super().perform(session, values)
         with session.progress():
             files = (*values["files"], *values["more_files"])
-            application = manifests.application_of(
-                session, files, prune=values["prune"], lists=values["prune_lists"]
+            read = manifests.Manifests(
+                session, files, prune=values["prune"], lists=values["prune_lists"], strict=values["strict"]
             )
         asks = session.can_ask and not values["yes"]
         wait_s = values["timeout_s"] if values["wait"] else None
-        report = _applied(session, application, force=values["force"], asks=asks, wait_s=wait_s)
-        session.send(manifests.applied(report))
+        report = _applied(session, read.applier, force=values["force"], asks=asks, wait_s=wait_s)
+        session.send(read.applied(report))
         return 0
 
     def forward(self, ctx: click.Context, call: Callable[..., int]) -> int:
@@ -54,7 +54,9 @@ class _Apply(OperationCommand):
         session, given = ctx.obj, ctx.params
         if session.can_ask and not given["yes"] and not given["dry_run"]:
             flags = [
-                f"--{each}" for each in ("prune", "prune-lists", "force") if given[each.replace("-", "_")]
+                f"--{each}"
+                for each in ("prune", "prune-lists", "force", "strict")
+                if given[each.replace("-", "_")]
             ]
             files = (f"--file={each}" for each in session.files.named)
             printed: list[Output] = []
@@ -73,12 +75,14 @@ apply = _Apply(manifests.apply)
 
 @local_command("plait validate -f net.yaml", "plait validate -f networks/")
 @manifests.files_option
-def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts]) -> None:
+@manifests.strict_option
+def validate(session: Session, *, files: Sequence[Texts], more_files: Sequence[Texts], strict: bool) -> None:
     """Check files for 'plait apply' as a whole project, with their expectations, without a store."""
     with session.progress():
-        statements = manifests.statements_of(session, (*files, *more_files), prune=False)
-    report = session.wait(applying.validate(statements, session.project))
-    result = Validation(objects=len(report["changes"]), warnings=report["warnings"])
+        read = manifests.Manifests(session, (*files, *more_files), strict=strict)
+    report = session.wait(applying.validate(read.statements, session.project))
+    read.check(report)
+    result = Validation(objects=len(report["changes"]), warnings=[*read.warnings, *report["warnings"]])
     if "expectations" in report:
         result["expectations"] = report["expectations"]
     lines = [*manifests.warnings(report), *manifests.expectations(report)]

@@ -4,7 +4,7 @@ from typing import Any, TypedDict
 
 import click
 
-from plait.cli.commands import extended, local_command, refuse_given
+from plait.cli.commands import extended, ignore_given, local_command
 from plait.cli.session import Session, socket_option
 from plait.operations.operation import object_option
 from plait.operations.project import ports
@@ -59,9 +59,9 @@ def plug(
     if sum((netns is not None, pid is not None, tap)) != 1:
         raise click.UsageError("name the endpoint to plug in: give --netns, --pid or --tap")
     if tap:
-        refuse_given("interface", beside="--tap")
+        ignore_given("interface", beside="--tap")
     else:
-        refuse_given("owner", beside="--netns" if pid is None else "--pid")
+        ignore_given("owner", beside="--netns" if pid is None else "--pid")
     namespace = netns if pid is None else f"/proc/{pid}/ns/net"
     plugged = _ask(session, "plug", name=name, namespace=namespace, tap=tap, **options)
     session.send(named(plugged))

@@ -124,6 +124,10 @@ class Session(Context):
     def send(self, output: Result[Any] | Remark) -> None:
         self.printer.print(output)
 
+    def remark(self, line: str) -> None:
+        # A warning about an option may come before `-o` is read, so it must not create the printer.
+        Printer(self.form, self.width).print(Remark(line))
+
     def perform(self, operation: Operation, values: Mapping[str, Any]) -> int:
         """Run an operation, print its result, and return the exit code."""
         if operation.only_reads_store and not is_endless(values):

@@ -78,6 +78,7 @@ class ServiceFields:
             "repeatable.",
             set="A port of the service; repeatable.",
         ),
+        colon="mapping",
     )
     affinity: Affinity = option(
         Affinity.NONE,

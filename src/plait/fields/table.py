@@ -11,7 +11,7 @@ from enum import StrEnum
 from functools import cache
 from operator import attrgetter
 from types import NoneType, UnionType
-from typing import Any, NamedTuple, Self, TypedDict, TypeVar, cast, get_args, get_origin
+from typing import Any, Literal, NamedTuple, Self, TypedDict, TypeVar, cast, get_args, get_origin
 
 import msgspec
 
@@ -70,7 +70,7 @@ class Field(NamedTuple):
     For manifests only: `is_chosen`: Plait chooses a value that is left out. `is_pruned`: pruning resets a
     value that is left out, unless it was chosen. `follows`: such a value is not kept if one of these fields
     changes. `is_joined`: files may have a list, which is joined by commas until `ManifestObject.identified`
-    takes it apart.
+    takes it apart. `colon`: the meaning of a colon between two port numbers.
     """
 
     default: Any
@@ -88,6 +88,7 @@ class Field(NamedTuple):
     is_pruned: bool = True
     follows: tuple[str, ...] = ()
     is_joined: bool = False
+    colon: Literal["range", "mapping"] | None = None
 
     def read(self, value: Any) -> Any:
         """Return the stored form of a value. Raises Invalid."""

@@ -111,6 +111,7 @@ class ApplyPlan(NamedTuple):
 class Applier:
     """Files for the project of `intent`. `guard` gives a copy of the store the real one's checks of rights.
 
+    `check` receives the report of each plan before its first commit, and may refuse it by an error.
     The methods raise Invalid (Misstated, if a file is to blame), IntentError and StoreError.
     """
 
@@ -118,6 +119,7 @@ class Applier:
     statements: Sequence[Statement | BlankKey]
     prune: Prune = Prune.NOTHING
     guard: Callable[[Store], Store] = lambda store: store
+    check: Callable[[Report], None] = lambda report: None
 
     async def apply(
         self,
@@ -168,6 +170,7 @@ class Applier:
     async def plan(self) -> ApplyPlan:
         """Find and rehearse the change, and check the expectations; write nothing."""
         plan = await self._changes()
+        self.check(plan.report)
         if any(map(is_expectation, self.statements)):
             plan.report["expectations"] = list(
                 expectations.checked(self.statements, ProjectJudge(plan.after()))

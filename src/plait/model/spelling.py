@@ -121,17 +121,6 @@ def port_range(text: str) -> tuple[int, int]:
     return int(first), int(last or first)
 
 
-def unambiguous_ports(text: str) -> str:
-    """Return the text of ports in a file, unless it has a colon, which maps one port to another there."""
-    if found := re.search(r"([0-9]+)\s*:\s*([0-9]+)", text):
-        first, last = found.groups()
-        raise Invalid(
-            f"ports {text!r} may be a range or a mapping: write {first}-{last} for the range, or {last} for "
-            f"the port that {first} is mapped to"
-        )
-    return text
-
-
 class Packets(NamedTuple):
     """The protocol of one rule, and its destination ports (None: all)."""
 

@@ -186,7 +186,8 @@ class Listing:
         self, whole: "Callable[[Intent], Awaitable[Rows]]", index: Index | None, rows: RowsOf[Any, Row]
     ) -> Result[Any]:
         page, intent = self.context.page, self.context.intent
-        read = partial(partial(self._page, page, index, rows) if page and index else whole, intent)
+        part = partial(self._page, page, index, rows) if page and index and not page.by_name else whole
+        read = partial(part, intent)
         if self._watch:
             from plait.store.follow import reread
 

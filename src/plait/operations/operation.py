@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from plait.store.api import Store
 
 DEFAULT_PROJECT = "default"
+WARNING = "warning: "
 ENDLESS = ("watch", "follows")
 """The parameters that turn an operation into a stream, which ends only when it is cancelled."""
 
@@ -138,17 +139,19 @@ def wait_options(command: Decorated, until: str = "the host reports that it is u
 def _timeout(ctx: click.Context, _: click.Parameter, timeout_s: float) -> float:
     is_given = ctx.get_parameter_source("timeout_s") is ParameterSource.COMMANDLINE
     if is_given and not ctx.params.get("wait") and not ctx.resilient_parsing:
-        raise click.UsageError("--timeout limits --wait: add --wait", ctx)
+        ctx.obj.warn("--timeout has no effect without --wait")
     return timeout_s
 
 
 class Page:
     """A request for the first `size` rows that follow the position `after`.
 
-    A list that reads only these rows sets `is_cut`, and `next` if more rows follow.
+    A list that reads only these rows sets `is_cut`, and `next` if more rows follow. A page `by_name`
+    is cut from the whole list, because an index may have another order.
     """
 
-    def __init__(self, after: str, size: int) -> None:
+    def __init__(self, after: str, size: int, *, by_name: bool = False) -> None:
+        self.by_name = by_name
         self.after = after
         self.size = size
         self.is_cut = False
@@ -163,6 +166,7 @@ class Context(ABC):
         """The present work of the operation, for the line that shows its progress."""
         self.page: Page | None = None
         """The only part of a list that the caller needs. A list may return more."""
+        self._warned: set[str] = set()
 
     @property
     @abstractmethod
@@ -236,6 +240,12 @@ class Context(ABC):
     def remark(self, line: str) -> None:
         """Pass a line to the caller that is no part of the result, such as a warning."""
         self.send(Remark(line))
+
+    def warn(self, text: str) -> None:
+        """Pass a warning to the caller, once. Input that a release accepted gets one instead of a refusal."""
+        if text not in self._warned:
+            self._warned.add(text)
+            self.remark(WARNING + text)
 
     def counter(self, what: str, total: int) -> Callable[[int], None]:
         """Return a function that makes a count the `activity`, like "3/20 ports up"."""

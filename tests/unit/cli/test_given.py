@@ -1,4 +1,4 @@
-"""Every option of a command line takes effect, or the command is refused."""
+"""Every option of a command line takes effect, or gets a warning, or the command is refused."""
 
 import shlex
 from collections.abc import Iterator
@@ -8,9 +8,15 @@ import click
 import pytest
 from tests.api.tour import KEY
 
-from plait.cli.commands import is_repeatable
 from plait.cli.main import cli
 from plait.cli.remote.client import find_command
+from plait.cli.repeated_options import (
+    CHANGING_NO_OBJECT,
+    PRESENTING,
+    changes_no_object,
+    check_options,
+    is_repeatable,
+)
 from plait.cli.session import Session
 
 from .test_help import ALL
@@ -19,6 +25,7 @@ from .test_help import ALL
 def conflicts(command: click.Command) -> Iterator[list[str]]:
     """Yield each pair of options that sets one value twice."""
     options = [each for each in command.params if isinstance(each, click.Option) and not is_repeatable(each)]
+    options = [each for each in options if each.name not in PRESENTING]
     for each in options:
         if not each.is_flag:
             yield [each.opts[0], "1", f"{max(each.opts, key=len)}=2"]
@@ -29,12 +36,47 @@ def conflicts(command: click.Command) -> Iterator[list[str]]:
             yield [one.opts[0], other.opts[0]]
 
 
-def test_every_command_refuses_two_values_for_one_setting() -> None:
-    lines = [[*path.split(), *words] for path, command in ALL.items() for words in conflicts(command)]
+def test_two_values_for_one_setting_are_refused_unless_the_command_changes_no_object(capsys) -> None:
+    lines = [(path, words) for path, command in ALL.items() for words in conflicts(command)]
     assert len(lines) > 500
-    for line in lines:
-        with pytest.raises(click.UsageError, match="exclude each other"):
-            find_command(cli, line, Session())
+    for path, words in lines:
+        ctx = click.Context(ALL[path], None, f"plait {path}", obj=Session())
+        if changes_no_object(path) and "1" in words:
+            check_options(ctx, words)
+            assert "only the last one on the line counts" in capsys.readouterr().err
+        else:
+            with pytest.raises(click.UsageError, match="exclude each other"):
+                find_command(cli, [*path.split(), *words], Session())
+
+
+def test_the_commands_that_are_listed_as_changing_no_object_exist() -> None:
+    assert set(CHANGING_NO_OBJECT) - set(ALL) == set()
+
+
+@pytest.mark.parametrize(
+    ("line", "begins", "warning"),
+    [
+        ("group list -o yaml -o json", "[", ""),
+        ("group list -o json -q", "g\n", ""),
+        ("-q -o json group list", "[", ""),
+        ("rule add g --port 1/tcp --timeout 5 --timeout 6 -o json", "{", "--timeout has no effect without"),
+        ("-p other -p default group ls -q", "g\n", "only the last one on the line counts"),
+        ("api --rate 5 token list -o json", "[", "--rate is an option of 'plait api' itself"),
+        ("controller --name c list -o json", "[", "--name is an option of 'plait controller' itself"),
+        ("--store memory: lab list --help", "Usage", "--store has no effect here"),
+    ],
+)
+def test_an_option_that_does_no_harm_gets_at_most_a_warning(plait, line, begins, warning) -> None:
+    plait.ok("group", "create", "g")
+    answer = plait(*line.split())
+    assert (answer.code, answer.out[: len(begins)]) == (0, begins)
+    assert (answer.err.count("warning: "), warning in answer.err) == (bool(warning), True)
+
+
+@pytest.mark.parametrize("options", ["--tap --interface eth1", "--netns x --owner 5"])
+def test_port_plug_warns_of_an_option_for_another_kind_of_endpoint(plait, tmp_path, options) -> None:
+    answer = plait(*f"port plug p --network n --socket {tmp_path}/none {options}".split())
+    assert (answer.code, " has no effect with " in answer.err) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -44,19 +86,14 @@ def test_every_command_refuses_two_values_for_one_setting() -> None:
         ("rule add g --protocol tcp --deny --allow", "--allow and --deny exclude"),
         ("rule add g --protocol tcp --egress --ingress", "--ingress and --egress exclude"),
         ("-p a -p b group create g", "-p 'a' and -p 'b' exclude"),
-        ("group list -qA -ojson", "-o 'json' and -q exclude"),
         ("-p '' group delete g", "the value is empty"),
         ("group delete g --store ''", "the value is empty"),
-        ("rule add g --protocol tcp --timeout 5", "add --wait"),
         ("host create h --label a=1 --label a=2", "label 'a' has two values"),
         ("host set h --label a=1 --no-label a", "both name 'a'"),
         ("port set p --hostname '' --no-hostname", "exclude each other"),
-        ("port plug p --network n --tap --interface eth1", "--interface and --tap exclude"),
-        ("port plug p --network n --netns x --owner 5", "--owner and --netns exclude"),
+        ("service set s --timeout 1 --timeout 2", "--timeout '1' and --timeout '2' exclude"),
+        ("controller --authority a init --help", "--authority is an option of 'plait controller' itself"),
         ("cluster token --withdraw --manager", "--manager and --withdraw exclude"),
-        ("api --rate 5 token list", "--rate is an option of 'plait api' itself"),
-        ("controller --name c list", "--name is an option of 'plait controller' itself"),
-        ("--store memory: lab list", "leave out --store"),
     ],
 )
 def test_an_option_that_would_be_dropped_is_refused(plait, refused, line, says) -> None:

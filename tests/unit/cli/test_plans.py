@@ -3,6 +3,7 @@
 import io
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -83,9 +84,11 @@ def test_a_blank_object_is_refused_where_it_would_be_reset(plait: Cli, refused: 
     ("items", "says"),
     [
         ("- name: sql\n    - {protocol: tcp, port: 5432}", "write 'protocol: any' if that is meant"),
-        ("- {}", "would allow every protocol for everybody"),
-        ("- {direction: egress, protocol: null}", "would allow every protocol for everybody"),
-        ("- {protocol: tcp, port: 80:8080}", "write 80-8080 for the range, or 8080 for the port that 80"),
+        (
+            "- {protocol: tcp, port: 80:8080}\npublished: [{number: 80:8080/tcp, port: a}]",
+            "write 80-8080 for the range, or 8080 for the port that 80",
+        ),
+        ("- {protocol: tcp, port: 8080:80}", "may be a range or a mapping"),
         ("- {protocol: tcp, port: []}", "port: the list is empty"),
         ("- {protocol: tcp, cidr: []}", "cidr: the list is empty"),
         ("- {protocol: tcp, port: 80,443}", "write a list like [80, 443]"),
@@ -104,8 +107,40 @@ def test_an_ambiguous_rule_is_refused(refused: Refused, items: str, says: str) -
     refused("apply", "-f", file(f"groups:\n  g:\n    rules:\n    {items}\n"), says=says)
 
 
-def test_the_ports_of_a_chain_have_no_colon(refused: Refused) -> None:
-    text = "chains: {c: {from: a, to: b, through: f, ports: ['80:8080']}}"
+@pytest.mark.parametrize(
+    ("rule", "says"),
+    [
+        ("{}", "allows every protocol for everybody"),
+        ("{name: all}", "allows every protocol for everybody"),
+        ("{name: out, direction: egress}, {port: 443/tcp}", "allows every protocol for everybody"),
+        ("{protocol: udp, port: [53, '60000:61000']}", "a range of 1,001 ports: write 60000-61000"),
+    ],
+)
+def test_a_doubtful_rule_gets_a_warning_that_strict_makes_an_error(
+    plait: Cli, refused: Refused, rule: str, says: str
+) -> None:
+    name = file(f"groups: {{g: {{rules: [{rule}]}}}}")
+    for command in (["validate"], ["apply", "--dry-run"], ["apply"]):
+        refused(*command, "-f", name, "--strict", says=says)
+        answer = plait(*command, "-f", name, "-o", "json")
+        (warning,) = answer.json["warnings"]
+        assert (answer.code, answer.err, says in warning) == (0, f"warning: {warning}\n", True)
+    assert answer.json["changes"][1]["opens"]
+
+
+def test_a_direction_or_an_action_makes_a_rule_for_everything_deliberate(plait: Cli) -> None:
+    apply(plait, "groups: {g: {rules: [{action: allow}, {name: out, direction: egress}]}}", "--strict")
+
+
+def test_strict_refuses_the_warnings_of_the_plan_too(refused: Refused) -> None:
+    name = file("groups: {g: {rules: [{port: 22/tcp}, {action: deny}]}}")
+    for command in ("validate", "apply"):
+        refused(command, "--strict", "-f", name, says="can never decide")
+
+
+def test_a_range_of_a_chain_is_refused_if_a_service_has_it_as_a_mapping(refused: Refused) -> None:
+    text = "chains: {c: {from: a, to: b, through: f, ports: ['80:8080']}}\n"
+    text += "services: {s: {network: web, ports: ['80:8080']}}"
     refused("apply", "-f", file(text), says="may be a range or a mapping")
 
 
@@ -117,11 +152,11 @@ def test_a_rule_for_everything_is_exported_as_files_must_write_it(plait: Cli) ->
     assert plait.ok("diff", "--prune", "-f", file(plait.ok("export").out)).out == ""
 
 
-def test_rule_add_prints_what_the_rule_matches_and_refuses_one_that_names_nothing(
-    plait: Cli, refused: Refused
-) -> None:
+def test_rule_add_prints_what_the_rule_matches_and_warns_of_one_that_names_nothing(plait: Cli) -> None:
     plait.ok("group", "create", "g")
-    refused("rule", "add", "g", "--name", "sql", code=2, says="would allow all traffic from anywhere")
+    bare = plait("rule", "add", "g", "--name", "sql")
+    assert (bare.code, bare.out) == (0, "sql\n")
+    assert bare.err.startswith("warning: this rule allows all traffic from anywhere")
     added = plait("rule", "add", "g", "--name", "out", "--egress")
     assert (added.out, added.err) == ("out\n", "rule out of g allows every protocol to everybody\n")
 
@@ -152,6 +187,36 @@ def test_a_subfolder_that_is_not_read_stops_pruning(plait: Cli, refused: Refused
     plait.ok("apply", "-f", "d", "-f", "d/prod", "--prune")
     refused("apply", "-f", "d", "--prune", code=2, says="would delete their objects: add '-f d/prod'")
     assert "warning: subfolder 'd/prod'" in plait("apply", "-f", "d").err
+
+
+@pytest.mark.parametrize(
+    ("text", "is_plaits"),
+    [
+        ("kind: Pod\nspec:\n  ports: [80]", False),
+        ('{\n"config": {\n"port": 80}}', False),
+        ("kind: {{ .Values.kind }}\nspec:\n  ports: []", False),
+        ("[1, 2]", False),
+        ("", False),
+        ('{"Group": {"g": {}}}', True),
+        ("x-a: 1\n---\ngroups: {g: {}}", True),
+        ("groups: {g: {", True),
+    ],
+)
+def test_only_a_subfolder_with_a_section_stops_a_deletion(plait: Cli, text: str, is_plaits: bool) -> None:
+    file(WEB, "d/net.yaml")
+    file(text, "d/sub/other.yaml")
+    harmless = plait("apply", "-f", "d", "--prune")
+    assert (harmless.code, bool(harmless.err)) == (0, is_plaits)
+    plait.ok("group", "create", "g")
+    assert plait("apply", "-f", "d", "--prune").code == (2 if is_plaits else 0)
+
+
+def test_a_published_port_is_on_the_host_uplink_by_default(plait: Cli) -> None:
+    text = WEB + "ports: {a: {network: web}}\nrouters: {r: {interfaces: [web], gateway: host}}\n"
+    assert plait("host-uplink", "enable").code == 0
+    apply(plait, text + "published: [{number: 81, port: a}]")
+    plait.ok("validate", "-f", "net.yaml")
+    plait.ok("diff", "--prune", "-f", file(text + "published: [{number: 81, port: a, network: host}]"))
 
 
 @pytest.mark.parametrize(
@@ -251,6 +316,29 @@ def test_a_destructive_change_asks_at_a_terminal(plait: Cli, at_terminal: Callab
     assert (
         "group b deleted" in at_terminal("", "apply", "--prune", "--yes", "-f", file("groups: {a: {}}")).out
     )
+
+
+def test_set_gateway_names_what_it_removes_and_asks_at_a_terminal(
+    plait: Cli, at_terminal: Callable[..., Answer]
+) -> None:
+    plait.ok("host", "create", "h1")
+    apply(plait, SHOP.partition("groups")[0])
+    bare, options = ("router", "set-gateway", "edge", "out"), ("--via-host", "h1", "--v6", "nat66")
+    for run in (plait, partial(at_terminal, "y\n"), lambda *args: at_terminal("", *args, "--yes")):
+        had = plait(*bare, *options, "-o", "json").json["gateway"]
+        assert at_terminal("", *bare, *options).err == ""
+        lost = f"gateway host h1, external address {had['addresses'][0]}, MAC {had['mac']}, --v6 nat66"
+        before, declined = plait.stored(), at_terminal("n\n", *bare)
+        assert (declined.code, f"would lose {lost}." in declined.err, plait.stored()) == (1, True, before)
+        assert f"router edge no longer has {lost}:" in run(*bare).err
+        plait.ok(*bare)
+
+
+def test_set_gateway_loses_nothing_when_it_is_repeated_on_the_host_uplink(plait: Cli) -> None:
+    assert plait("host-uplink", "enable").code == 0
+    plait.ok("router", "create", "edge")
+    for _ in range(2):
+        plait.ok("router", "set-gateway", "edge", "host")
 
 
 def test_an_object_that_appears_during_the_question_is_asked_about_again(

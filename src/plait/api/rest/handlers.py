@@ -13,7 +13,7 @@ from plait.api.http import AdmittedRequest, problem_response
 from plait.api.problems import EXPECTED, Changed, Forbidden, Malformed, WrongMediaType, problem_of, reworded
 from plait.api.protocol import Call, Exit, Output
 from plait.api.resources import resource_of
-from plait.api.rest.operations import RestOperation, page_of, refuse_unknown, requested_page
+from plait.api.rest.operations import RestOperation, Warnings, page_of, refuse_unknown, requested_page
 from plait.api.running.job import (
     Frame,
     Frames,
@@ -27,12 +27,14 @@ from plait.api.running.job import (
 )
 from plait.api.running.stores import Precondition
 from plait.model.typos import misspelt
-from plait.operations.operation import Page
+from plait.operations.operation import WARNING, Page
 from plait.operations.parameters import File
 from plait.operations.results import Remark, Result, to_json
 
 T = TypeVar("T")
 
+_MOST_WARNINGS, _LONGEST_WARNING = 4, 500
+"""Reverse proxies allow only a few KiB for all headers of a response."""
 _FEW_VALUES = 64
 _BULK = ("count", "force")
 """A request with more values, or with one of these fields, may concern many objects."""
@@ -52,14 +54,14 @@ async def resource(runner: OperationRunner, operation: RestOperation, admitted: 
     values = _body(admitted, dict[str, Any]) if operation.has_body else query
     given = operation.given(request.path_params, values)
     streams_by = [name for name in operation.streams_by if values.get(name)]
+    warnings = Warnings()
     if streams_by and paging:
-        raise Malformed(
-            f"the fields {streams_by[0]!r} and {min(paging)!r} exclude each other", "send only one"
-        )
+        warnings.warn(f"{min(paging)!r} has no effect with {streams_by[0]!r}")
+        paging = {}
     precondition = _precondition(operation, admitted)
     page = requested_page(**paging)
     try:
-        parameters = operation.values(given)
+        parameters = operation.values(given, warnings)
     except EXPECTED as error:
         return problem_response(reworded(problem_of(error), operation.in_fields))
     invocation = Invocation(
@@ -70,7 +72,7 @@ async def resource(runner: OperationRunner, operation: RestOperation, admitted: 
         files=[each.value for each in given if isinstance(each.value, File)],
         caller=admitted.caller,
         address=admitted.address,
-        encoder=_JsonEncoder(operation, page),
+        encoder=_JsonEncoder(operation, page, warnings),
         precondition=precondition,
         page=page,
         is_brief=operation.resource.is_brief
@@ -83,7 +85,8 @@ async def resource(runner: OperationRunner, operation: RestOperation, admitted: 
         if isinstance(first, Outcome) and first.problem is not None:
             await frames.aclose()
             return problem_response(reworded(first.problem, operation.in_fields))
-        return StreamingResponse(_encoded(first, frames, _events), media_type="text/event-stream")
+        stream = StreamingResponse(_encoded(first, frames, _events), media_type="text/event-stream")
+        return _with_warnings(stream, operation, warnings)
     *outputs, outcome = [frame async for frame in frames]
     assert isinstance(outcome, Outcome)
     if outcome.problem is not None:
@@ -92,20 +95,30 @@ async def resource(runner: OperationRunner, operation: RestOperation, admitted: 
     response = Response(body, operation.status, media_type="application/json")
     if outcome.revision is not None:
         response.headers["ETag"] = f'"{outcome.revision}"'
+    return _with_warnings(response, operation, warnings)
+
+
+def _with_warnings(response: Response, operation: RestOperation, warnings: Warnings) -> Response:
+    for each in warnings[:_MOST_WARNINGS]:
+        text = operation.in_fields(each).encode("unicode_escape").decode()
+        response.headers.append("Plait-Warning", text[:_LONGEST_WARNING].strip())
     return response
 
 
 class _JsonEncoder:
-    """The encoder of REST. It leaves remarks out."""
+    """The encoder of REST. It collects warnings, and leaves other remarks out."""
 
     form = "json"
 
-    def __init__(self, operation: RestOperation, page: Page | None) -> None:
+    def __init__(self, operation: RestOperation, page: Page | None, warnings: Warnings) -> None:
+        self._warnings = warnings
         self._is_list = operation.is_list
         self._page = page
 
     def encode(self, output: Result[Any] | Remark) -> Iterator[Output]:
         if isinstance(output, Remark):
+            if output.line.startswith(WARNING):
+                self._warnings.warn(output.line.removeprefix(WARNING))
             return
         if output.is_streamed:
             yield Output(to_json(output.value, indent=None).encode(errors="backslashreplace"))

@@ -35,9 +35,21 @@ PAGE_FIELDS = fields.of_query(
             ["--limit"], type=click.IntRange(1), help="Maximum number of rows in the page [default: all]."
         ),
         click.Option(["--after"], help="The `next` of the previous page."),
+        click.Option(
+            ["--order"],
+            type=click.Choice(["name"]),
+            help="Let pages follow the order of names with any filter. Each page then reads the whole list.",
+        ),
     ]
 )
 _IDENTITY = ("project", "name", "id")
+
+
+class Warnings(list[str]):
+    """The warnings of one request. The callbacks of options get it in the place of a command's session."""
+
+    def warn(self, text: str) -> None:
+        self.append(text)
 
 
 class RestOperation:
@@ -112,7 +124,9 @@ class RestOperation:
         options = [each.word for each in given if isinstance(each.param, click.Option)]
         return [*self.resource.command.split(), "--output=json", *options, "--", *arguments]
 
-    def values(self, given: Sequence[fields.ParameterValue]) -> dict[str, Any]:
+    def values(
+        self, given: Sequence[fields.ParameterValue], warnings: Warnings | None = None
+    ) -> dict[str, Any]:
         """Return the values of all parameters, converted as for a command. Raises UsageError, Invalid."""
         lists: dict[click.Parameter, list[Any]] = {}
         for each in given:
@@ -121,7 +135,7 @@ class RestOperation:
         lists |= {
             each.param: [] for each in self.fields.values() if each.is_required and each.param not in lists
         }
-        ctx = click.Context(self.command)
+        ctx = click.Context(self.command, obj=Warnings() if warnings is None else warnings)
         ctx.params = dict(self._defaults)
         for param in sorted(lists, key=lambda each: (not each.is_eager, isinstance(each, click.Argument))):
             assert param.name is not None
@@ -189,11 +203,13 @@ def refuse_unknown(given: Collection[str], known: Collection[str]) -> None:
             raise Malformed(f"there is no field {name[:60]!r} here", keyword_question(name, known) or others)
 
 
-def requested_page(*, limit: Any = None, after: str = "") -> Page | None:
+def requested_page(*, limit: Any = None, after: str = "", order: str | None = None) -> Page | None:
     """Return the page that a request asks for; None stands for the whole list. Raises Malformed."""
     if limit is not None and (type(limit) is not int or limit < 1):
         raise Malformed(f"field 'limit' can't be {limit!r}", "give a number of 1 or more")
-    return Page(after, limit or sys.maxsize) if limit or after else None
+    if order not in (None, "name"):
+        raise Malformed(f"field 'order' can't be {order[:60]!r}", "give 'name', or use 'sort' within a page")
+    return Page(after, limit or sys.maxsize, by_name=order is not None) if limit or after else None
 
 
 def page_of(rows: Sequence[Any], page: Page | None) -> dict[str, Any]:

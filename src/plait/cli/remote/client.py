@@ -15,7 +15,8 @@ import click
 import msgspec
 
 from plait.api.protocol import HEARTBEAT_S, PATH, Call, Exit, Output
-from plait.cli.commands import OperationCommand, check_options
+from plait.cli.commands import OperationCommand
+from plait.cli.repeated_options import check_options
 from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
 
@@ -39,7 +40,7 @@ class CommandLine(NamedTuple):
 
 def find_command(root: click.Group, args: Sequence[str], session: Session) -> CommandLine:
     """Return the command that `args` name, without running anything. Raises UsageError, Exit after --help."""
-    check_options(root, args, None)
+    check_options(click.Context(root, None, "plait", obj=session), args)
     line = CommandLine("", root, None, list(args))
     while isinstance(group := line.command, click.Group):
         word = line.name.rpartition(" ")[2] or "plait"

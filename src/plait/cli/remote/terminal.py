@@ -26,6 +26,11 @@ class _SentFiles(Files):
         return self.named[value]
 
 
+class _ParsingSession(Session):
+    def warn(self, text: str) -> None:
+        """The client has parsed the same line, and printed the warnings about its options."""
+
+
 class RemoteTerminal:
     """The terminal of the client that has sent `call`. All that is printed for it is returned as `Output`."""
 
@@ -36,7 +41,7 @@ class RemoteTerminal:
         self._printed: list[Output] = []
 
     def parse(self) -> ParsedLine | list[Output]:
-        session = Session()
+        session = _ParsingSession()
         session.files = _SentFiles()
         session.files.named.update(self._call.files)
         # click prints --help and --version itself. Nothing else in the server uses standard output.

@@ -13,16 +13,11 @@ from plait.fields.services import ALIVE, DEAD
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
 from plait.intent import Intent
 from plait.intent.policy.labels import labels
-from plait.model import spelling
 from plait.model.entities import Port
 from plait.store import keys
 from plait.store.reads import read_objects
 
 STATES: tuple[str, ...] = CONDITIONS
-
-
-def _ports(text: str) -> str:
-    return str(model.port_range(spelling.unambiguous_ports(text)))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -102,13 +97,13 @@ class ChainFields:
     ports: tuple[str, ...] = option(
         (),
         "PORT[-LAST][/PROTOCOL] of the requests [all IP packets].",
-        _ports,
+        Notation(model.port_range, str),
         Flag(
             "--port PORT[-LAST][/PROTOCOL]",
             "Steer only requests to these ports and their replies, like 443 or 53/udp; repeatable.",
             clear=("--no-port", "Steer all IP packets between the groups."),
         ),
-        notation=Notation(model.port_range, str),
+        colon="range",
     )
     through: tuple[str, ...] = option(
         REQUIRED,

@@ -15,6 +15,7 @@ from plait.intent.networks.qos import QosTarget
 from plait.intent.services.declarations import is_declared
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import (
+    HOST_UPLINK,
     Entities,
     ManifestObject,
     NamedObject,
@@ -87,10 +88,14 @@ class PublishedObject(ManifestObject):
     exposes = True
     is_whole = True
 
-    number: str = option(REQUIRED, "NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL], like 8080:80/tcp.")
+    number: str = option(
+        REQUIRED, "NUMBER[-LAST][:TARGET[-LAST]][/PROTOCOL], like 8080:80/tcp.", colon="mapping"
+    )
     port: str | None = option(None, "Name of the target port.", table.name, refers_to="port")
     service: str | None = option(None, "Name of the target service.", table.name, refers_to="service")
-    network: str | None = option(None, table.EXTERNAL, refers_to="network")
+    network: str | None = option(
+        None, f"{table.EXTERNAL.rstrip('.')} [the host uplink].", refers_to="network"
+    )
     address: str | None = option(
         None,
         "Floating IP to use instead of the hosts' addresses.",
@@ -143,6 +148,8 @@ class PublishedObject(ManifestObject):
         placed = replace(self, network=self.network and external(self.network, world))
         if self.address is not None:
             placed = placed._at_floating(self.address, world)
+        elif self.network is None:
+            placed = replace(placed, network=HOST_UPLINK)
         return (
             replace(placed, number=table.port_mapping(each.number, each.inside, each.protocol))
             for each in numbers

@@ -108,7 +108,7 @@ def _family(text: str) -> int:
 
 
 def _ports(text: str) -> str:
-    spelling.packets(None, spelling.unambiguous_ports(text))
+    spelling.packets(None, text)
     return text
 
 
@@ -132,7 +132,9 @@ class RuleObject(ManifestObject):
     protocol: str | None = option(
         None, "tcp, udp, sctp, icmp, any, or another by name or number [any].", is_joined=True
     )
-    port: str | None = option(None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True)
+    port: str | None = option(
+        None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True, colon="range"
+    )
     icmp_type: str | None = option(None, "A name like echo-request, or with a family a number.")
     icmp_code: int | None = option(None, "Code of that ICMP type.")
     cidr: str | None = option(None, "Prefix that contains the other side.", table.prefix, is_joined=True)
@@ -214,11 +216,6 @@ class RuleObject(ManifestObject):
             seen[rule] += 1
 
     def identified(self, world: ObjectIndex) -> Iterable[Self]:
-        if self.protocol is None and self._allows_all:
-            raise Invalid(
-                "this rule would allow every protocol for everybody: write 'protocol: any' if that is meant, "
-                "or remove the dash that separates it from the rest of the rule"
-            )
         sides = (self.cidr, self.group, self.addresses, self.domain)
         lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port, of_domain=bool(self.domain))]
         lists += ([None] if each is None else list(dict.fromkeys(each.split(","))) for each in sides)
@@ -230,12 +227,10 @@ class RuleObject(ManifestObject):
             yield rule._of_packets(packets, world)
 
     def shortened(self, world: ObjectIndex) -> Self:
-        return (
-            replace(self, protocol=None) if self.protocol == Protocol.ANY and not self._allows_all else self
-        )
+        return replace(self, protocol=None) if self.protocol == Protocol.ANY and not self.allows_all else self
 
     @property
-    def _allows_all(self) -> bool:
+    def allows_all(self) -> bool:
         return self.action is Action.ALLOW and not (self.other_side or self.port or self.icmp_type)
 
     def _of_packets(self, packets: spelling.Packets, world: ObjectIndex) -> Self:

@@ -61,11 +61,15 @@ class Position(NamedTuple):
         message = f"{self}: {problem}"
         if len(message) > _LONGEST_MESSAGE:
             message = f"{message[: _LONGEST_MESSAGE // 2]} ... {message[-_LONGEST_MESSAGE // 2 :]}"
-        return Misstated(message if message.isprintable() else repr(message)[1:-1])
+        return Misstated(message if message.isprintable() else repr(message)[1:-1], self)
 
 
 class Misstated(Invalid):
     """A file can't be applied. The message begins with the file, the line and the field."""
+
+    def __init__(self, message: str, place: Position) -> None:
+        super().__init__(message)
+        self.place = place
 
 
 class Node(NamedTuple):

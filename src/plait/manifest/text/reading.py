@@ -20,6 +20,7 @@ IGNORED = re.compile(r"^(x-|\$schema$)")
 """Top-level keys that Plait skips: those for anchors, as in Compose, and the schema of a JSON file."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
+_PORT_PAIR = re.compile(r"(?:^|,)\s*([0-9]{1,5})\s*:\s*([0-9]{1,5})(?![0-9-])")
 _WAYS_OUT = {
     "project": "choose the project by --project",
     "members": "name the group in the 'groups' of each port",
@@ -40,12 +41,22 @@ NAMES = {
 """The fields whose names in answers differ from those in files."""
 
 
+class PortPair(NamedTuple):
+    """Two port numbers with a colon between them, in a field that takes them for a range or a mapping."""
+
+    first: int
+    last: int
+    is_range: bool
+    place: Position
+
+
 class Statement(NamedTuple):
     """An object as a file describes it. `given`: the fields and sections that are not left out."""
 
     object: ManifestObject
     place: Position
     given: Mapping[str, Position]
+    port_pairs: Sequence[PortPair] = ()
 
     def error(self, problem: Exception) -> Misstated:
         """Return a refusal of the object, at the field whose name or value the message has first."""
@@ -90,6 +101,16 @@ def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | Bla
                 BlankKey(Position(name, 1), sections, "describe something, or write {} for none")
             )
     return reader.statements
+
+
+def has_section(text: str) -> bool:
+    """Whether a file has one of Plait's sections. If it can't be parsed, quoted and unindented keys count."""
+    try:
+        documents = YamlParser().documents("", text)
+        keys = [key for each in documents if isinstance(each.value, dict) for key in each.value]
+    except Misstated:
+        keys = re.findall(r'^(?:[{ \t]*")?([\w-]+)"?[ \t]*:', text, re.MULTILINE)
+    return any(_proper_name(_plain(each), PARTS[""]) for each in keys)
 
 
 def _is_ignored(document: Node) -> bool:
@@ -140,7 +161,7 @@ class _StatementReader:
             )
             given = {name: place.below(name, each) for name, each in nodes.items()}
         thing = kind(**identity, **self._values(kind, nodes, given, place))
-        self.statements.append(Statement(thing, place, given))
+        self.statements.append(Statement(thing, place, given, tuple(_port_pairs(kind, nodes, given))))
         for name, part in parts.items():
             if name in nodes:
                 self._section(part, nodes[name], given[name], thing.label)
@@ -185,6 +206,14 @@ class _StatementReader:
             return _scalar(field, node.value.removeprefix(self._own) if field.refers_to else node.value)
         except Invalid as error:
             raise place.error(error) from None
+
+
+def _port_pairs(kind: type, nodes: Mapping[str, Node], given: Mapping[str, Position]) -> Iterator[PortPair]:
+    for name, field in fields_of(kind).items():
+        if field.colon and name in nodes:
+            for item, place in _items(nodes[name], given[name]):
+                for first, last in _PORT_PAIR.findall(str(item.value)):
+                    yield PortPair(int(first), int(last), field.colon == "range", place)
 
 
 def _scalar(field: Field, text: str) -> Any:
@@ -242,8 +271,8 @@ def _known(
     """
     found: dict[str, Node] = {}
     for written, node in nodes.items():
-        plain = written.strip().lower().replace("_", "-")
-        name = next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
+        plain = _plain(written)
+        name = _proper_name(plain, known)
         if name is None and plain.removesuffix("s") in joined:
             name = plain.removesuffix("s")
         if name is None and NAMES.get(plain) in known:
@@ -259,6 +288,14 @@ def _known(
             )
         found[name] = node
     return found
+
+
+def _plain(key: str) -> str:
+    return key.strip().lower().replace("_", "-")
+
+
+def _proper_name(plain: str, known: Collection[str]) -> str | None:
+    return next((each for each in (plain, f"{plain}s", f"{plain}es") if each in known), None)
 
 
 def suggestion(slip: str, known: Iterable[str]) -> str:

@@ -3,7 +3,7 @@
 import json
 import os
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -20,7 +20,9 @@ from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan.changes import Change, Kept, Report, key_of
 from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
 from plait.manifest.text import reading, writing
+from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
+from plait.model.checks import Invalid
 from plait.operations.operation import Context, Decorated, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
@@ -104,12 +106,14 @@ prune_lists_option = click.option(
     is_flag=True,
     help="Delete only the items that an object's list in the files leaves out: rules, routes, backends, ...",
 )
+strict_option = click.option("--strict", is_flag=True, help="Refuse the files if there is any warning.")
 
 
 @operation("apply", "plait apply -f net.yaml", "plait apply -f networks/ --prune --dry-run")
 @files_option
 @prune_option
 @prune_lists_option
+@strict_option
 @click.option("--dry-run", is_flag=True, help="Check everything and print the changes, but make none.")
 @click.option(
     "--force",
@@ -125,6 +129,7 @@ async def apply(
     more_files: Sequence[Texts],
     prune: bool,
     prune_lists: bool,
+    strict: bool,
     dry_run: bool,
     force: bool,
     yes: bool,
@@ -136,16 +141,16 @@ async def apply(
     On a terminal, the command asks before it deletes objects or removes addresses. If the files are refused,
     or one of their expectations fails, nothing changes. After an interruption, repeat the command.
     """
-    application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
+    manifests = Manifests(context, (*files, *more_files), prune=prune, lists=prune_lists, strict=strict)
     if not dry_run:
         with CommitProgress(context) as progress:
-            applier, wait_s = application(context.intent), timeout_s if wait else None
-            return applied(await applier.apply(force=force, count=progress.count, wait_s=wait_s))
-    plan = await application(_planning(context)).plan()
+            applier, wait_s = manifests.applier(context.intent), timeout_s if wait else None
+            return manifests.applied(await applier.apply(force=force, count=progress.count, wait_s=wait_s))
+    plan = await manifests.applier(_planning(context)).plan()
     plan.refuse_unexpected()
     if not force:
         plan.refuse_disturbance()
-    return applied(plan.report, " (dry run)")
+    return manifests.applied(plan.report, " (dry run)")
 
 
 @operation(
@@ -177,8 +182,8 @@ async def diff(
     The exit code is 3 if it would change anything, and 4 if an expectation of the files fails or a recorded
     connection would be cut.
     """
-    application = application_of(context, (*files, *more_files), prune=prune, lists=prune_lists)
-    plan = await application(_planning(context)).plan()
+    manifests = Manifests(context, (*files, *more_files), prune=prune, lists=prune_lists)
+    plan = await manifests.applier(_planning(context)).plan()
     report = plan.report
     lines: list[Block] = [line for each in report["changes"] for line in difference(each)]
     lines += remarks(report)
@@ -188,7 +193,8 @@ async def diff(
         report["cut"], text = replay(traffic, plan.before, plan.after())
         lines += text
     fails = report.get("cut") or any(each["failure"] for each in report.get("expectations", ()))
-    return _result(report, lines)._replace(code=CUTS if fails else DIFFERS if report["changes"] else 0)
+    code = CUTS if fails else DIFFERS if report["changes"] else 0
+    return manifests.result(report, lines)._replace(code=code)
 
 
 @operation("export", "plait export > net.yaml", "plait export -p blue -o json", only_reads_store=True)
@@ -201,30 +207,59 @@ async def export(context: Context) -> Result[dict[str, Any]]:
     return Result(document, to_yaml(document).split("\n") if context.is_for_people else ())
 
 
-def statements_of(
-    context: Context, files: Sequence[Texts], *, prune: bool
-) -> list[reading.Statement | reading.BlankKey]:
-    """Return the statements of files. Raises UsageError, Invalid."""
-    if folders := unread(files):
-        others = f" and {len(folders) - 1} more" if folders[1:] else ""
-        problem = f"subfolder {folders[0]!r}{others} may have files of the project, and is not read"
-        if prune:
+class Manifests:
+    """The files of one command. The `warnings` about their text go to the caller before any change."""
+
+    def __init__(
+        self,
+        context: Context,
+        files: Sequence[Texts],
+        *,
+        prune: bool = False,
+        lists: bool = False,
+        strict: bool = False,
+    ) -> None:
+        """Read the files. Raises Invalid."""
+        self._context = context
+        self._prune = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
+        self._is_strict = strict
+        self._unread = unread(files)
+        context.activity = "reading the files"
+        self.statements = reading.read(texts(files), context.project)
+        self.warnings = ambiguities(self.statements)
+        if self._unread:
+            self.warnings.append(f"{self._unread_text()}: add '-f {self._unread[0]}' if it does")
+        context.activity = f"planning {len(self.statements):,} objects"
+
+    def applier(self, intent: Intent) -> Applier:
+        """Bind the files to a project."""
+        return Applier(intent, self.statements, self._prune, self._context.rehearsal, self.check)
+
+    def check(self, report: Report) -> None:
+        """Refuse a plan, or else warn the caller. Raises UsageError, Invalid."""
+        deletes = any(each["action"] == "delete" for each in report["changes"])
+        if self._unread and self._prune is Prune.PROJECT and deletes:
             raise click.UsageError(
-                f"{problem}, so --prune would delete their objects: add '-f {folders[0]}', or name only files"
+                f"{self._unread_text()}, so --prune would delete their objects: "
+                f"add '-f {self._unread[0]}', or name only files"
             )
-        context.remark(f"warning: {problem}: add '-f {folders[0]}' if it does")
-    context.activity = "reading the files"
-    return reading.read(texts(files), context.project)
+        if self._is_strict and (found := [*self.warnings, *report["warnings"]]):
+            raise Invalid(f"{found[0]} (--strict refuses {counted(len(found), 'warning')})")
+        for each in self.warnings:
+            self._context.warn(each)
 
+    def applied(self, report: Report, note: str = "") -> Result[Report]:
+        """Return the result of `apply`. `note` follows the verbs of its text."""
+        return self.result(report, applied_lines(report, note))
 
-def application_of(
-    context: Context, files: Sequence[Texts], *, prune: bool, lists: bool
-) -> Callable[[Intent], Applier]:
-    """Read files, and return a function that binds them to a project. Raises UsageError, Invalid."""
-    extent = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
-    statements = statements_of(context, files, prune=prune)
-    context.activity = f"planning {len(statements):,} objects"
-    return partial(Applier, statements=statements, prune=extent, guard=context.rehearsal)
+    def result(self, report: Report, lines: Iterable[Block]) -> Result[Report]:
+        whole: Report = {**report, "warnings": [*self.warnings, *report["warnings"]]}
+        return Result(whole, lines, "kind owner name", report["changes"])
+
+    def _unread_text(self) -> str:
+        first, *others = self._unread
+        more = f" and {len(others)} more" if others else ""
+        return f"subfolder {first!r}{more} may have files of the project, and is not read"
 
 
 def _planning(context: Context) -> Intent:
@@ -232,8 +267,8 @@ def _planning(context: Context) -> Intent:
     try:
         context.refuse_missing_store()
     except StoreUnavailable:
-        context.remark(
-            f"warning: there is no store at {context.store_url} yet: the files are compared with an empty one"
+        context.warn(
+            f"there is no store at {context.store_url} yet: the files are compared with an empty one"
         )
         return Intent(MemoryStore(), project=context.project, vnis=context.vnis)
     return context.intent
@@ -265,15 +300,6 @@ class CommitProgress:
             self._context.remark(self.text)
 
 
-def applied(report: Report, note: str = "") -> Result[Report]:
-    """Return the result of `apply`. `note` follows the verbs of its text."""
-    return _result(report, applied_lines(report, note))
-
-
-def _result(report: Report, lines: Iterable[Block]) -> Result[Report]:
-    return Result(report, lines, "kind owner name", report["changes"])
-
-
 def _is_manifest(path: Path) -> bool:
     """Whether a file in a folder is a manifest, and not a hidden file, a Compose file or the schema."""
     name = path.name.lower()
@@ -281,12 +307,25 @@ def _is_manifest(path: Path) -> bool:
     return name.endswith(SUFFIXES) and not is_other and not path.is_dir()
 
 
+def _may_have_objects(path: Path) -> bool:
+    """Whether a file has one of Plait's sections, or can't be read to find that out."""
+    try:
+        is_candidate = (
+            _is_manifest(path) and path.is_file() and path.stat().st_size <= ManifestFiles.most_bytes
+        )
+        return is_candidate and reading.has_section(decoded(path.read_bytes()))
+    except UnicodeDecodeError:
+        return reading.has_section(path.read_text("latin-1"))
+    except OSError:
+        return True
+
+
 def _subfolders(folder: str) -> Iterator[str]:
     """Yield the folders below one that have manifests, except hidden ones. No link is followed further."""
     for parent, folders, _ in os.walk(folder):
         folders[:] = sorted(each for each in folders if not each.startswith("."))
         for each in (Path(parent, name) for name in folders):
-            if not os.access(each, os.R_OK | os.X_OK) or any(map(_is_manifest, each.iterdir())):
+            if not os.access(each, os.R_OK | os.X_OK) or any(map(_may_have_objects, each.iterdir())):
                 yield str(each)
 
 

@@ -7,6 +7,7 @@ from typing import TypedDict
 import click
 
 from plait.fields.routers import (
+    GatewayRow,
     InterfaceRow,
     ListedRouter,
     PeerRow,
@@ -23,6 +24,7 @@ from plait.fields.table import NamedRow
 from plait.intent import Intent
 from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
+from plait.model import checks, host_uplink, spelling
 from plait.model.external import V6Egress
 from plait.model.routers import Router
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
@@ -179,6 +181,7 @@ ROUTERS.plain_delete(
     help="With --via-host: the router's address on the external network; repeatable [default: free ones].",
 )
 @click.option("--mac", metavar="MAC", help="With --via-host: the router's MAC on the external network.")
+@click.option("-y", "--yes", is_flag=True, help="Remove options and addresses without asking.")
 async def set_gateway(
     context: Context,
     router: str,
@@ -189,12 +192,15 @@ async def set_gateway(
     via_hosts: tuple[str, ...],
     addresses: tuple[str, ...],
     mac: str | None,
+    yes: bool,
 ) -> Result[RouterRow]:
     """Set a router's external gateway, for egress with SNAT.
 
     NETWORK is an external network: a name, PROJECT/NAME or an id. If the gateway is on it already, all of its
-    options are replaced; it keeps its addresses and its MAC.
+    options are replaced, and only with --via-host does it keep its addresses and its MAC. The command names
+    what it removes, and asks first on a terminal.
     """
+    before = await gateway_of(context.intent, router)
     way = None if v6 is None else V6Egress(v6)
     after = await context.intent.gateways.set(
         router,
@@ -206,7 +212,43 @@ async def set_gateway(
         mac=mac,
         may_change=True,
     )
+    if before is not None:
+        losses = gateway_losses(
+            before, no_snat=no_snat, v6=v6, via_hosts=via_hosts, addresses=addresses, mac=mac
+        )
+        if lost := ", ".join(losses):
+            context.warn(f"router {after.name} no longer has {lost}: the new options replaced the old")
     return await ROUTERS.named(context, after)
+
+
+async def gateway_of(intent: Intent, router: str) -> GatewayRow | None:
+    """Return a router's gateway, if it has one. Raises NotFound."""
+    found = await intent.routers.get(router)
+    return router_row(found, await intent.gateways.networks([found]))["gateway"]
+
+
+def gateway_losses(
+    before: GatewayRow,
+    *,
+    no_snat: bool,
+    v6: str | None,
+    via_hosts: Sequence[str],
+    addresses: Sequence[str],
+    mac: str | None,
+) -> Iterator[str]:
+    """Yield the options and addresses that `set-gateway` with these options removes. Raises Invalid."""
+    yield from (f"gateway host {each}" for each in before["hosts"] if each not in via_hosts)
+    if addresses or not via_hosts:
+        staying = {str(spelling.address(each)) for each in addresses}
+        yield from (f"external address {each}" for each in before["addresses"] if each not in staying)
+    if before["mac"] and (not via_hosts or checks.mac(mac or before["mac"]) != before["mac"]):
+        yield f"MAC {before['mac']}"
+    if not before["snat"] and not no_snat:
+        yield "--no-snat"
+    # Without --v6, unique local addresses leave differently than others do, except by the host uplink.
+    is_uplink = before["network"] == f"{host_uplink.PROJECT}/{host_uplink.NAME}"
+    if v6 is None and before["v6"] == before.get("v6_local") and not is_uplink:
+        yield f"--v6 {before['v6']}"
 
 
 @router.operation("unset-gateway", "plait router unset-gateway main")

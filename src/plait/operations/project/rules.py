@@ -125,13 +125,6 @@ async def add(
     protocols or domains create one rule each, named NAME, NAME:2 and so on. With --domain, the group's ports
     resolve only Plait's names and the domains of their rules.
     """
-    # A direction or an action makes a rule for all packets deliberate.
-    sides = cidr, remote, addresses, domain
-    if is_allowed is None and not any((direction, protocol, ports, icmp_type, *sides)):
-        raise click.UsageError(
-            "this rule would allow all traffic from anywhere: name a protocol or the remote side, "
-            "or write protocol 'any'"
-        )
     shared = RuleSettings(
         action=Action.DENY if is_allowed is False else Action.ALLOW,
         priority=priority,
@@ -148,6 +141,10 @@ async def add(
     ]
     intent = context.intent
     made = await intent.rules.add_all(group, Direction(direction or Direction.INGRESS), wanted, name=name)
+    # A direction or an action makes a rule for all packets deliberate.
+    sides = cidr, remote, addresses, domain
+    if is_allowed is None and not any((direction, protocol, ports, icmp_type, *sides)):
+        context.warn("this rule allows all traffic from anywhere: write protocol 'any' if that is meant")
     if wait:
         await wait_in_force(intent.store, context.project, group, timeout_s=timeout_s)
     names = await labels(intent.store, filter(None, (each.remote_set for each in made)))
