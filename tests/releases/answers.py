@@ -1,5 +1,7 @@
 """The commands that only read, and the part of their answers that every later version has to keep."""
 
+import json
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -34,6 +36,39 @@ READING = (
     "status",
     "audit",
 )
+_RANDOM = re.compile(
+    r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}|\b[0-9a-f]{8,}\b|[0-9a-f]*:[0-9a-f]{0,2}ff:fe[0-9a-f:]+"
+)
+"""MACs, ids, and the part of an IPv6 address that follows from a MAC."""
+
+
+def without_chance(answer: Any) -> Any:
+    """Return a JSON answer with a star for each value that Plait draws at random."""
+    match answer:
+        case dict():
+            return {name: without_chance(each) for name, each in answer.items()}
+        case list():
+            return [without_chance(each) for each in answer]
+    return _RANDOM.sub("*", answer) if isinstance(answer, str) else answer
+
+
+def answer_of(line: str, printed: str) -> Any:
+    """Return what a command line has printed for programs; None if its text is for people."""
+    if line.endswith("-o json"):
+        return without_chance(json.loads(printed))
+    return printed.split() if line.endswith("-q") else None
+
+
+def changes(was: Any, now: Any, path: str) -> Iterator[str]:
+    """Yield each value of an earlier answer that is missing or different now. New fields don't count."""
+    if isinstance(was, dict) and isinstance(now, dict):
+        for name in was:
+            yield from changes(was[name], now.get(name, "missing"), f"{path}.{name}")
+    elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
+        for index, pair in enumerate(zip(was, now, strict=True)):
+            yield from changes(*pair, f"{path}[{index}]")
+    elif was != now:
+        yield f"{path} was {was!r}, and is {now!r}"
 
 
 def fields_of(answer: Any, path: str = "") -> Iterator[str]:

@@ -2,25 +2,41 @@
 
 The release's own code builds a lab and writes everything:
 
-    store.db.gz   the SQLite store, while the agents run
-    view.gz       the last view of host h1
-    answers.json  the fields that each reading command answers with
-    surface.txt   its commands, flags, routes and public Python names
+    store.db.gz     the SQLite store, while the agents run
+    view.gz         the state cache of host h1
+    traffic.json    a recording of `plait suggest`
+    answers.json    the fields that each reading command answers with
+    surface.txt     its commands, flags, routes and public Python names
+    types.txt       the types in the signatures of `plait.intent`, with their fields
+    files.json      the manifests of `inputs.py`, and those of its own manual and examples
+    commands.jsonl  the command lines that it accepted on that store, with their answers
+    export.yaml     its export after these commands
+    dump.gz         its dump at the same time
+    requests.jsonl  the requests that its API accepted, with their answers
+
+A file is missing if the release lacks the command. The lab's files are recorded only once, so a second run,
+which adds new inputs, needs no root.
 """
 
 import gzip
 import json
 import os
+import re
 import sqlite3
 import subprocess
 import sys
 import time
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
+from tests.api import tour
 from tests.earlier import unpack
-from tests.releases.answers import READING, fields_of
+from tests.releases import inputs, rest
+from tests.releases.answers import READING, answer_of, fields_of, without_chance
 
 HERE = Path(__file__).parent
 LAB = os.environ.get("PLAIT_LAB", "release")
@@ -71,12 +87,19 @@ mirror create watch --port web-1 --to web-2
 metadata set web-1 --instance 7d2f6c1e-0b7a-4c55-9f2e-3a1d5b8c9e01
 """.strip().splitlines()
 """A release runs those of the commands that it has."""
+NEWER = (
+    "rule add clients --name api --egress --domain api.example.com --port 443",
+    "group set clients --container shop/web",
+    "backend add shop 192.0.2.80",
+)
+"""Further commands for the lab, which an early release may refuse."""
 
 
 class Release:
     """The command `plait` of a commit."""
 
     def __init__(self, commit: str, folder: Path) -> None:
+        self.commit, self.folder = commit, folder
         (folder / "plait.toml").touch()
         self.env = os.environ | {
             "PYTHONPATH": str(unpack(commit, folder)),
@@ -85,6 +108,7 @@ class Release:
             "PLAIT_LAB": LAB,
         }
         self.surface = self._python(str(HERE / "surface.py")).stdout
+        self.types = self._python(str(HERE / "surface.py"), "types").stdout
 
     def has(self, line: str) -> bool:
         return f"command plait {line.split()[0]}\n" in self.surface
@@ -92,9 +116,20 @@ class Release:
     def run(self, line: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         return self._python("-m", "plait.cli.main", *line.split(), check=check)
 
+    def manifests(self) -> Iterator[str]:
+        """Yield the YAML of its manual and its examples."""
+        git = ["git", "-C", str(HERE.parents[1])]
+        listing = [*git, "ls-tree", "-r", "--name-only", self.commit, "docs", "examples"]
+        for name in subprocess.check_output(listing, text=True).split():
+            if name.endswith((".md", ".yaml")):
+                text = subprocess.check_output([*git, "show", f"{self.commit}:{name}"], text=True)
+                yield from [text] if name.endswith(".yaml") else re.findall(r"(?ms)^```yaml\n(.*?)^```", text)
+
     def _python(self, *args: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, *args]
-        return subprocess.run(command, env=self.env, stdout=subprocess.PIPE, text=True, check=check)
+        return subprocess.run(
+            command, env=self.env, cwd=self.folder, stdout=subprocess.PIPE, text=True, check=check
+        )
 
 
 def build(release: Release, copy: Path) -> bytes:
@@ -105,6 +140,10 @@ def build(release: Release, copy: Path) -> bytes:
         release.env["PLAIT_STORE"] = lab["store"]
         for line in filter(release.has, WORLD):
             release.run(line)
+        for line in NEWER:
+            release.run(line, check=False)
+        if release.has("suggest"):
+            record_traffic(release)
         release.run("audit")
         store = Path(lab["store"].removeprefix("sqlite://"))
         with closing(sqlite3.connect(store)) as source, closing(sqlite3.connect(copy)) as target:
@@ -115,10 +154,22 @@ def build(release: Release, copy: Path) -> bytes:
         release.run(f"lab down --name {LAB}")
 
 
-def record(commit: str, scratch: Path) -> None:
-    release, store, folder = Release(commit, scratch), scratch / "store.db", HERE / commit
+def record_traffic(release: Release) -> None:
+    address = json.loads(release.run("port show db-1 -o json").stdout)["addresses"][0]
+    for name, gateway in (("web-1", "10.1.0.1"), ("db-1", "10.2.0.1")):
+        release.run(f"lab exec {name} -- ip route replace default via {gateway}")
+    with ThreadPoolExecutor() as pool:
+        watching = pool.submit(
+            release.run, f"suggest --for 15s --record {HERE / release.commit}/traffic.json"
+        )
+        while not watching.done():
+            release.run(f"lab exec web-1 -- timeout 2 bash -c :>/dev/tcp/{address}/5432", check=False)
+        watching.result()
+
+
+def record_lab(release: Release, folder: Path) -> None:
+    store = release.folder / "store.db"
     view = build(release, store)
-    folder.mkdir(exist_ok=True)
     (folder / "store.db.gz").write_bytes(gzip.compress(store.read_bytes(), mtime=0))
     (folder / "view.gz").write_bytes(gzip.compress(view, mtime=0))
     (folder / "surface.txt").write_text(release.surface)
@@ -131,6 +182,61 @@ def record(commit: str, scratch: Path) -> None:
         fields = sorted(set(fields_of(json.loads(done.stdout))))
         answers[line] = {"code": done.returncode, "fields": " ".join(fields)}
     (folder / "answers.json").write_text(json.dumps(answers, indent=1) + "\n")
+
+
+def record_commands(release: Release, folder: Path) -> None:
+    own = {f"own-{index}.yaml": text for index, text in enumerate(release.manifests())}
+    inputs.write_files(inputs.FILES | own, release.folder)
+    accepted = []
+
+    def offer(line: str) -> bool:
+        if (done := release.run(line, check=False)).returncode == 0:
+            accepted.append((line, answer_of(line, done.stdout)))
+        return done.returncode == 0
+
+    for line in inputs.LINES:
+        offer(line)
+    files = dict(inputs.FILES) if release.has("apply") else {}
+    for name, text in own.items():
+        if offer(f"apply -f {name} -p {Path(name).stem}"):
+            offer(f"export -p {Path(name).stem} -o json")
+            files[name] = text
+    (folder / "files.json").write_text(json.dumps(files, indent=1) + "\n")
+    _write_lines(folder / "commands.jsonl", accepted)
+    if release.has("export"):
+        (folder / "export.yaml").write_text(release.run("export").stdout)
+        release.run("store dump dump")
+        (folder / "dump.gz").write_bytes(gzip.compress((release.folder / "dump").read_bytes(), mtime=0))
+
+
+def record_requests(release: Release, folder: Path) -> None:
+    outside = {"name": "outside", "physical": "wan", "subnets": ["198.51.100.0/24"]}
+    steps = [each.send(lambda method, path, body: (method, f"tour/{path}", body)) for each in tour.BUILD]
+    requests = [("POST", "/api/v1/projects/provider/networks", outside)]
+    requests += (
+        (method, f"/api/v1/projects/{path}", body) for method, path, body in (*steps, *inputs.REQUESTS)
+    )
+    with rest.serving(release.env) as send:
+        answered = [(each, *send(*each)) for each in requests]
+    accepted = ((each, status, without_chance(answer)) for each, status, answer in answered if status < 300)
+    _write_lines(folder / "requests.jsonl", accepted)
+
+
+def _write_lines(file: Path, values: Iterable[Any]) -> None:
+    file.write_text("".join(json.dumps(each) + "\n" for each in values))
+
+
+def record(commit: str, scratch: Path) -> None:
+    release, folder = Release(commit, scratch), HERE / commit
+    folder.mkdir(exist_ok=True)
+    if not (folder / "answers.json").exists():
+        record_lab(release, folder)
+    (folder / "types.txt").write_text(release.types)
+    for part in (record_commands, record_requests) if release.has("api") else (record_commands,):
+        store = scratch / f"{part.__name__}.db"
+        store.write_bytes(gzip.decompress((folder / "store.db.gz").read_bytes()))
+        release.env["PLAIT_STORE"] = f"sqlite://{store}"
+        part(release, folder)
 
 
 if __name__ == "__main__":

@@ -5,12 +5,13 @@ This file runs with the source of every release, so it imports only modules that
 
 import ast
 import inspect
+import sys
 from collections.abc import Iterator
-from functools import cached_property
+from functools import cache, cached_property
 from importlib import import_module
 from importlib.util import find_spec
-from types import ModuleType
-from typing import get_args
+from types import FunctionType, ModuleType
+from typing import ForwardRef, Literal, TypeVar, get_args, get_origin
 
 import click
 
@@ -56,14 +57,72 @@ def _routes() -> Iterator[str]:
 def _intent() -> Iterator[str]:
     for name in plait.intent.__all__:
         yield from _described(f"plait.intent.{name}", getattr(plait.intent, name))
+    for name, part in _parts().items():
+        yield f"python plait.intent.Intent.{name}"
+        yield from _members(f"plait.intent.Intent.{name}", part)
+
+
+def _parts() -> dict[str, type]:
     intent = plait.intent.Intent(MemoryStore())
-    for name in dir(intent):
-        part = getattr(intent, name)
-        if not name.startswith("_") and type(part).__module__.startswith(
-            ("plait.intent.", "plait.features.")
-        ):
-            yield f"python plait.intent.Intent.{name}"
-            yield from _members(f"plait.intent.Intent.{name}", type(part))
+    found = {name: type(getattr(intent, name)) for name in dir(intent) if not name.startswith("_")}
+    ours = ("plait.intent.", "plait.features.")
+    return {name: part for name, part in found.items() if part.__module__.startswith(ours)}
+
+
+def signature_types() -> set[type]:
+    """Return Plait's types that the methods of `plait.intent` take or return, and those of their fields."""
+    found: set[type] = set()
+
+    def visit(hint: object, module: str) -> None:
+        if isinstance(hint, str | ForwardRef):
+            hint = eval(getattr(hint, "__forward_arg__", hint), _names_for_types(module))
+        if get_origin(hint) is Literal or isinstance(hint, TypeVar):
+            return
+        for each in hint if isinstance(hint, list) else get_args(hint):
+            visit(each, module)
+        kind = get_origin(hint) or hint
+        if inspect.isclass(kind) and kind.__module__.startswith("plait.") and kind not in found:
+            found.add(kind)
+            for base in kind.__mro__ if kind is not plait.intent.Intent else ():
+                annotated(base)
+
+    def annotated(thing: type | FunctionType) -> None:
+        for name, hint in inspect.get_annotations(thing).items():
+            if not name.startswith("_") and thing.__module__.startswith("plait."):
+                visit(hint, thing.__module__)
+
+    for part in _parts().values():
+        for base in getattr(part, "__orig_bases__", ()):
+            visit(list(get_args(base)), part.__module__)
+        for name, method in inspect.getmembers(part, inspect.isfunction):
+            if not name.startswith("_"):
+                annotated(method)
+    for kind in (plait.intent.Intent, plait.intent.NotFound):
+        annotated(kind.__init__)
+    return found
+
+
+@cache
+def _names_for_types(name: str) -> dict[str, object]:
+    """Return the names of a module, with those that it imports only for type checkers."""
+    names = dict(vars(sys.modules[name]))
+    for node in ast.parse(inspect.getsource(sys.modules[name])).body:
+        if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+            exec(ast.unparse(node.body), names)
+    return names
+
+
+def fields_of_type(kind: type) -> list[str]:
+    """Return the public fields of a record, the keys of a TypedDict, or the members of an enum."""
+    lists = (*_FIELDS, "__required_keys__", "__optional_keys__")
+    return sorted({name for each in lists for name in getattr(kind, each, ()) if not name.startswith("_")})
+
+
+def types() -> list[str]:
+    """Return each type of the signatures as its module, its name and its fields."""
+    return sorted(
+        " ".join((each.__module__, each.__name__, *fields_of_type(each))) for each in signature_types()
+    )
 
 
 def _store() -> Iterator[str]:
@@ -107,4 +166,4 @@ def _members(path: str, kind: type) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    print("\n".join(surface()))
+    print("\n".join(types() if sys.argv[1:] == ["types"] else surface()))

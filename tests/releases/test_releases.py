@@ -1,17 +1,23 @@
-"""The two promises: this version reads all that a release wrote, and keeps every name that it offered.
+"""The two promises: this version reads all that a release wrote, and keeps its names and its inputs.
 
 Each folder here is a release, recorded by `record.py`. Never edit one to make a test pass.
 """
 
 import gzip
 import json
+import os
+from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import pytest
-from tests.releases.answers import READING, fields_of
-from tests.releases.surface import surface
+from tests.releases import rest
+from tests.releases.answers import READING, answer_of, changes, fields_of, without_chance
+from tests.releases.inputs import write_files
+from tests.releases.surface import fields_of_type, signature_types, surface
 from tests.unit.cli.conftest import Cli
 
+from plait import intent
 from plait.agent.engine import Engine
 from plait.agent.state_cache import from_disk
 from plait.agent.state_cache_journal import DiskView
@@ -22,12 +28,28 @@ from plait.store import keys
 from plait.store.api import Put
 
 RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.txt"))
-pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda each: each.name)
 
 NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
 NEED_AN_AGENT += ("suggest", "traffic")
 OF_NEWER_KINDS = ("device show", "device config", "http show")
 """No release has objects for these commands yet."""
+LOST_FIELDS = {"said_by"}
+"""`BackendState` has this field only as `checked_by`."""
+
+
+@pytest.fixture(params=RELEASES, ids=lambda each: each.name)
+def release(request: pytest.FixtureRequest) -> Path:
+    return request.param
+
+
+def releases_with(file: str) -> pytest.MarkDecorator:
+    found = [each for each in RELEASES if (each / file).exists()]
+    assert found
+    return pytest.mark.parametrize("release", found, ids=lambda each: each.name)
+
+
+def lines_of(file: Path) -> list[Any]:
+    return [json.loads(line) for line in file.read_text().splitlines()]
 
 
 @pytest.fixture
@@ -47,6 +69,69 @@ def plait(
 def test_every_command_flag_route_and_python_name_is_still_there(release: Path) -> None:
     offered = set((release / "surface.txt").read_text().splitlines())
     assert sorted(offered - set(surface())) == []
+
+
+def test_every_type_of_its_signatures_imports_with_its_fields(release: Path) -> None:
+    present = signature_types()
+    for module, name, *fields in map(str.split, (release / "types.txt").read_text().splitlines()):
+        kind = getattr(import_module(module), name)
+        assert kind in present
+        assert set(fields) - {*fields_of_type(kind), *dir(kind)} - LOST_FIELDS == set(), name
+
+
+def test_plait_intent_exports_every_type_of_its_signatures() -> None:
+    exported = {getattr(intent, name) for name in intent.__all__}
+    assert signature_types() - exported == set(), "add them to intent/exports.py"
+
+
+def test_its_command_lines_and_manifests_give_the_same_answers(
+    release: Path, plait: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_files(json.loads((release / "files.json").read_text()), tmp_path)
+    monkeypatch.chdir(tmp_path)
+    faults: list[str] = []
+    for line, was in lines_of(release / "commands.jsonl"):
+        now = plait(*line.split())
+        faults += [f"{line}: {now.err}"] if now.code else changes(was, answer_of(line, now.out), f"{line}: ")
+    assert not faults, "\n".join(faults)
+    assert plait.audit() == []
+
+
+@releases_with("requests.jsonl")
+@pytest.mark.usefixtures("plait")
+def test_its_requests_get_the_same_answers(release: Path) -> None:
+    faults: list[str] = []
+    with rest.serving(os.environ) as send:
+        for request, *was in lines_of(release / "requests.jsonl"):
+            faults += changes(was, without_chance(list(send(*request))), f"{request}: ")
+    assert not faults, "\n".join(faults)
+
+
+@releases_with("export.yaml")
+def test_its_dump_and_its_export_restore_the_same_project(release: Path, plait: Cli, tmp_path: Path) -> None:
+    loaded, applied = (f"--store=sqlite://{tmp_path}/{name}.db" for name in ("loaded", "applied"))
+    (tmp_path / "dump").write_bytes(gzip.decompress((release / "dump.gz").read_bytes()))
+    for line in (
+        f"store load {tmp_path}/dump {loaded}",
+        f"audit {loaded}",
+        f"diff --prune -f {release}/export.yaml {loaded}",
+        *(f"host create {host} {applied}" for host in ("h1", "h2")),
+        f"apply -f {release}/export.yaml {applied}",
+    ):
+        answer = plait(*line.split())
+        assert answer.code == 0, (line, answer.out, answer.err)
+    assert plait.ok("export", applied).out == plait.ok("export", loaded).out
+
+
+@releases_with("traffic.json")
+def test_its_traffic_recording_gives_rules_and_judges_files(
+    release: Path, plait: Cli, tmp_path: Path
+) -> None:
+    traffic = f"--traffic={release}/traffic.json"
+    assert "5432" in plait("suggest", traffic).out
+    (tmp_path / "closed.yaml").write_text("groups: {servers: {rules: []}}")
+    answer = plait("diff", "--prune-lists", f"--file={tmp_path}/closed.yaml", traffic, "-o", "json")
+    assert (answer.code, len(answer.json["cut"])) == (4, 1)
 
 
 def test_reading_commands_answer_with_every_field_and_object_that_they_had(release: Path, plait: Cli) -> None:
@@ -117,7 +202,6 @@ def test_the_last_view_opens_whole_and_compiles(release: Path, tmp_path: Path) -
     assert len(compiled.flows) > 100
 
 
-@pytest.mark.usefixtures("release")
 def test_every_reading_command_of_the_api_is_tried_here() -> None:
     reading = {each.command for each in RESOURCES if each.is_safe}
     tried = (*READING, "export", "diff")

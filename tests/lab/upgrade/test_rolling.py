@@ -1,4 +1,4 @@
-"""A cluster goes from the released version to this one and back, host by host, under traffic and changes."""
+"""A cluster goes from a released version to this one and back, host by host, under traffic and changes."""
 
 import os
 import signal
@@ -23,7 +23,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "8e3197f6")
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff").split(",")
 pytestmark = pytest.mark.slow
 
 THIS = Path(__file__).parents[3] / "src"
@@ -151,8 +151,11 @@ def lab(encryption: bool) -> Iterator[Lab]:
 @pytest.mark.parametrize(
     ("reach", "encryption"), [("watch", False), ("gossip", False), ("evpn", False), ("watch,gossip", True)]
 )
-def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(tmp_path, lab: Lab, reach: str) -> None:
-    released = unpack(RELEASED, tmp_path)
+@pytest.mark.parametrize("commit", RELEASED)
+def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(
+    tmp_path, lab: Lab, reach: str, commit: str
+) -> None:
+    released = unpack(commit, tmp_path)
     with ExitStack() as echoes:
         if reach == "evpn":
             gobgp.join(lab.hosts.values())

@@ -1,0 +1,88 @@
+"""Inputs that `record.py` offers to a release. It records those that the release accepts, with the answers.
+
+They favour what a later version is tempted to refuse: defaults left out, rare spellings, needless options.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+FILES = {
+    "rules.yaml": """
+groups:
+  open: {rules: [{}, {name: world}, {name: out, direction: egress}]}
+""",
+    "colons.yaml": """
+groups:
+  mosh: {rules: [{name: mosh, protocol: udp, port: "60000:61000"}]}
+""",
+    "chain.yaml": """
+ports: {scan-in: {network: web}, scan-out: {network: web}}
+functions: {scan: {members: ["scan-in:scan-out"]}}
+chains:
+  media: {from: [servers], to: [clients], through: [scan], ports: ["5000:5010/udp"]}
+""",
+    "lists.yaml": """
+groups:
+  lists: {rules: [{name: web, protocol: tcp, ports: [80, 443]}, {name: rest, action: drop, priority: 5}]}
+""",
+    "site/net.yaml": "networks: {site: {subnets: [10.7.0.0/24]}}",
+    "site/k8s/pod.yaml": "{apiVersion: v1, kind: Pod, spec: {containers: [{ports: [{containerPort: 80}]}]}}",
+    "site/app/package.json": '{"name": "app"}',
+}
+
+LINES = """
+group create wide -o json
+rule add wide -o json
+rule add wide --name all -o json
+rule add wide --name out --egress --protocol any -o json
+rule add wide --name mosh --protocol udp --port 60000:61000 -o json
+rule add wide --name ping --protocol icmp --family 4 --icmp-type 8 --timeout 5 -o json
+rule add wide --name api --egress --domain *.example.com --port 443 -o json
+network create lan --subnet 10.8.0.0/24 --mtu 1400 -o json
+network set lan --mtu 1380 -o yaml -o json
+port create plain --network lan --group wide -o json
+port create patient --network lan --timeout 30 -o json
+port set plain --title Plain --timeout 5 --timeout 9 -o json
+port list --network web --network lan -o json
+-p other -p default network list -q -o json
+network list -o json -q
+api --rate 5 token list -o json
+service create dns --network lan --port 53:5353/udp -o json
+backend add dns plain -o json
+qos set network lan --ingress 5mbit -o json
+router set-gateway branch outside --via-host h2 -o json
+publish web-2 8443:443 --name tls --network outside -o json
+http create shop.example.com --service shop -o json
+apply -f rules.yaml
+rule list open -o json
+apply -f colons.yaml
+rule list mosh -o json
+apply -f lists.yaml
+rule list lists -o json
+apply -f chain.yaml
+chain show media -o json
+group create old -p site
+apply -f site --prune -p site
+export -p site -o json
+""".strip().splitlines()
+"""They run in this order on the release's store, in a folder with the `FILES`."""
+
+REQUESTS = (
+    ("POST", "tour/groups/grp/rules", {}),
+    ("POST", "tour/groups/grp/rules", {"name": "range", "protocol": "udp", "port": "7000:7010"}),
+    ("POST", "tour/ports", {"name": "patient", "network": "net", "wait": False, "timeout": 30}),
+    ("PATCH", "tour/networks/net", {"mtu": None}),
+    ("POST", "filed/apply", {"files": [FILES["rules.yaml"], FILES["colons.yaml"]]}),
+    ("POST", "filed/apply", {"files": [FILES["lists.yaml"]]}),
+    ("GET", "tour/networks?limit=1", None),
+    ("GET", "tour/ports?network=net", None),
+    ("GET", "tour/export", None),
+    ("DELETE", "tour/routers/rtr/gateway", None),
+)
+"""The method, the path from the project on, and the body of the requests that follow the API's tour."""
+
+
+def write_files(files: Mapping[str, str], folder: Path) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
