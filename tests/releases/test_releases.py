@@ -81,7 +81,7 @@ def test_every_type_of_its_signatures_imports_with_its_fields(release: Path) -> 
 
 def test_plait_intent_exports_every_type_of_its_signatures() -> None:
     exported = {getattr(intent, name) for name in intent.__all__}
-    assert signature_types() - exported == set(), "add them to intent/exports.py"
+    assert signature_types() - exported == set(), "add them to intent/__init__.py"
 
 
 def test_its_command_lines_and_manifests_give_the_same_answers(

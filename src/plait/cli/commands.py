@@ -8,7 +8,6 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from plait.cli.repeated_options import check_options
 from plait.cli.session import Session, shared_options, socket_option
 from plait.operations.operation import Operation, Operations, examples, examples_of
 
@@ -185,3 +184,13 @@ def ignore_given(*names: str, beside: str) -> None:
     ctx = click.get_current_context()
     for option in given(ctx, *names):
         ctx.obj.warn(f"{option} has no effect with {beside}")
+
+
+def check_options(ctx: click.Context, words: Sequence[str]) -> None:
+    """Warn, or raise UsageError, if the `words` after the command of `ctx` give one setting two values."""
+    options = sum(word.startswith("-") for word in words)
+    if options < 2 or (isinstance(ctx.command, click.Group) and not words[0].startswith("-")):
+        return  # Most lines need no second parse.
+    from plait.cli.repeated_options import check_repetitions
+
+    check_repetitions(ctx, words)

@@ -21,11 +21,8 @@ CHANGING_NO_OBJECT = (
 """The commands of rule 2, besides those that the API declares as safe."""
 
 
-def check_options(ctx: click.Context, words: Sequence[str]) -> None:
+def check_repetitions(ctx: click.Context, words: Sequence[str]) -> None:
     """Apply the rules to the `words` that follow the command of `ctx`. Raises UsageError."""
-    options = sum(word.startswith("-") for word in words)
-    if options < 2 or (isinstance(ctx.command, click.Group) and not words[0].startswith("-")):
-        return  # Most lines need no second parse.
     settings = defaultdict[tuple[str | None, bool], dict[object, str]](dict)
     for option, spelling, value in _occurrences(ctx.command, words):
         if is_repeatable(option) or option.name in PRESENTING:

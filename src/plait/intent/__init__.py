@@ -1,7 +1,6 @@
 """The intent API of all frontends: it checks a request, claims names and addresses, and commits once.
 
 intent.py  all operations as one object; frontends call it
-exports.py the types in its signatures, which this package exports
 
 connectivity.py  the objects of a connectivity test
 paging.py        one page of a list, read from an index
@@ -24,11 +23,55 @@ from importlib import import_module
 from typing import Any
 
 from plait.intent.errors import Ambiguous, Clash, Full, IntentError, InUse, NotFound, NotUp, Stale, Taken
-from plait.intent.exports import MODULES
 from plait.intent.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
 from plait.store import keys
 from plait.store.api import Store
+
+_TYPES = {
+    "features.chains.intent": "ChainSettings FunctionSettings",
+    "features.chains.model": "Chain ChainEnd Classifier Function FunctionMode Member OnFailure PortRange",
+    "features.devices.model": "Device",
+    "features.https.model": "HttpRoute",
+    "features.metadata.model": "Metadata MetadataSettings",
+    "features.mirrors.model": "Mirror MirrorDirection MirrorEnd",
+    "intent.cluster.host_states": "HostState",
+    "intent.errors": "SoughtName",
+    "intent.external.publishing": "PortNumber PublishingOptions",
+    "intent.lookup.router_checks": "RouterState",
+    "intent.networks.qos": "QosChange QosTarget",
+    "intent.networks.subnet_options": "EndpointSettings",
+    "intent.policy.connections": "Connection PairPolicy",
+    "intent.policy.rules": "RuleSettings",
+    "intent.ports.port_spec": "PortSettings",
+    "intent.routing.peerings": "Peer PeeringState",
+    "intent.services.backend_spec": "BackendSpec",
+    "intent.services.service_spec": "HealthCheckChange ServiceSpec",
+    "intent.services.service_state": "BackendState ServiceState",
+    "model.checks": "Invalid",
+    "model.entities": (
+        "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
+        "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "
+        "TransportChoice"
+    ),
+    "model.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
+    "model.numbers": "Space",
+    "model.policy": "Action AddressGroup Direction Group Logged Protocol Rule",
+    "model.pool": "AgentlessHost",
+    "model.qos": "Qos",
+    "model.routers": "Router RouterInterface StaticRoute",
+    "model.segments": "DirectLink DirectRange",
+    "model.services": (
+        "Affinity Backend BackendCheck Check Declaration DeclaredPublication HealthCheck Readiness "
+        "Service ServicePort"
+    ),
+    "store.api": "KeyAt PrefixUnchanged WrittenSince",
+}
+"""The types that the methods of `Intent` take and return, and those of their fields, by module.
+
+Programs import them from this package, so they may move. Each is imported at its first use.
+"""
+_MODULES = {name: f"plait.{module}" for module, names in _TYPES.items() for name in names.split()}
 
 __all__ = [
     "Ambiguous",
@@ -45,13 +88,13 @@ __all__ = [
     "Taken",
     "audit",
 ]
-__all__ += list(MODULES)
+__all__ += list(_MODULES)
 
 
 def __getattr__(name: str) -> Any:
-    if name not in MODULES:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(MODULES[name]), name)
+    return getattr(import_module(_MODULES[name]), name)
 
 
 async def audit(store: Store) -> list[str]:

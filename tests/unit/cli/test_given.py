@@ -8,13 +8,13 @@ import click
 import pytest
 from tests.api.tour import KEY
 
+from plait.cli.commands import check_options
 from plait.cli.main import cli
 from plait.cli.remote.client import find_command
 from plait.cli.repeated_options import (
     CHANGING_NO_OBJECT,
     PRESENTING,
     changes_no_object,
-    check_options,
     is_repeatable,
 )
 from plait.cli.session import Session

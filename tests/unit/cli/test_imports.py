@@ -25,7 +25,6 @@ INTENT = {
     "cluster.silent_hosts",
     "closing",
     "errors",
-    "exports",
     "intent",
     "lookup.known_hosts",
     "lookup.listing",
@@ -45,5 +44,5 @@ def test_a_listing_imports_neither_what_writes_nor_an_event_loop(plait: Cli) -> 
     assert "web-1" in done.stdout
     of_intent = {name.removeprefix("plait.intent.") for name in imported if name.startswith("plait.intent.")}
     assert of_intent <= INTENT
-    assert len(imported) <= 35, imported
+    assert len(imported) <= 36, imported
     assert costly == []

@@ -15,8 +15,7 @@ import click
 import msgspec
 
 from plait.api.protocol import HEARTBEAT_S, PATH, Call, Exit, Output
-from plait.cli.commands import OperationCommand
-from plait.cli.repeated_options import check_options
+from plait.cli.commands import OperationCommand, check_options
 from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
 
