@@ -35,6 +35,7 @@ class Faults:
 
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
+        self.reported: tuple[Problem, ...] = ()
         self._host = host
         self._by_source: dict[str, tuple[Problem, ...]] = {}
 
@@ -69,4 +70,5 @@ class Faults:
         if not problems:
             del self._by_source[source]
         present = (each for own in self._by_source.values() for each in own)
-        self.on_change(tuple(sorted(present, key=lambda each: each.is_warning)[:MAX_REPORTED]))
+        self.reported = tuple(sorted(present, key=lambda each: each.is_warning)[:MAX_REPORTED])
+        self.on_change(self.reported)

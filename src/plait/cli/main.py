@@ -6,6 +6,7 @@
 3    `plait status`, `doctor`, `audit` or `connectivity-test` sees a fault; `plait diff` finds a difference
 4    `plait trace` finds that the packet, or its answer, would not arrive; `plait diff`, that a recorded
      connection would be cut, or that an expectation fails
+5    the store is unreachable, and the answer is from this host's agent
 130  interrupted, by SIGINT (Ctrl-C), SIGTERM or SIGHUP
 """
 

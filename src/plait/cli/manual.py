@@ -49,7 +49,8 @@ or
 .B audit
 finds a fault; 4
 .B trace
-finds that the packet, or its answer, would not arrive; 130 interrupted.
+finds that the packet, or its answer, would not arrive; 5 the store is unreachable, and the answer is from
+this host's agent; 130 interrupted.
 .SH SEE ALSO
 .BR plait.toml (5),
 .BR ovs\\-vsctl (8)

@@ -31,6 +31,7 @@ CLUSTER_FILE = "/etc/plait/cluster.toml"
 DEFAULT_STORE = "sqlite:///var/lib/plait/plait.db"
 DEFAULT_SOCKET = "/run/plait/agent.sock"
 BUNDLE_SCHEME = "bundle:"
+_LOCAL_SCHEMES = ("sqlite:", "memory:", BUNDLE_SCHEME)
 DEFAULTS = {"store": DEFAULT_STORE, "project": DEFAULT_PROJECT, "socket": DEFAULT_SOCKET}
 SETTINGS = ("store", "project", "socket", "vni_first", "vni_last")
 """The options of the configuration file that count for commands."""
@@ -48,6 +49,7 @@ class Session(Context):
         self.output_option: str | None = None
         self.socket_option: str | None = None
         self._files: dict[str, dict[str, Any]] | None = None
+        self._around_store: Callable[[Store], Store] = lambda store: store
 
     @cached_property
     def files(self) -> "Files":
@@ -130,12 +132,24 @@ class Session(Context):
 
     def perform(self, operation: Operation, values: Mapping[str, Any]) -> int:
         """Run an operation, print its result, and return the exit code."""
-        if operation.only_reads_store and not is_endless(values):
+        if not is_endless(values) and not self.store_url.startswith(_LOCAL_SCHEMES):
+            result = self.wait(self._by_store_or_agent(operation, values))
+        elif operation.only_reads_store and not is_endless(values):
             result = self.read(lambda _: operation.work(self, **values))
         else:
             result = self.wait(self._closing_store(operation.work(self, **values)))
         self.send(result)
         return result.code
+
+    async def _by_store_or_agent(self, operation: Operation, values: Mapping[str, Any]) -> Result[Any]:
+        from plait.cli.without_store import ImpatientStore, answer
+        from plait.store.api import StoreUnavailable
+
+        self._around_store = lambda store: ImpatientStore(store, self)
+        try:
+            return await self._closing_store(operation.work(self, **values))
+        except StoreUnavailable as error:
+            return await self._closing_store(answer(self, operation, values, error))
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:
         """Do `work` that needs no store."""
@@ -155,7 +169,8 @@ class Session(Context):
         from plait.store.frozen import UnlessFrozen
         from plait.store.open import open_store
 
-        return UnlessFrozen(open_store(self.store_url) if self.bundle is None else self.bundle.store())
+        store = open_store(self.store_url) if self.bundle is None else self.bundle.store()
+        return UnlessFrozen(self._around_store(store))
 
     def run(self, work: "Callable[[Intent], Awaitable[R]]") -> R:
         """Do `work` with the store open. Raises IntentError, Invalid, StoreError."""

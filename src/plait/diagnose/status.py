@@ -53,7 +53,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     """A host and the number of its ports in each state; `silent` are those without a report.
 
     `unknown`: the others, while its agent does not run. `held`: why it does not follow this store, if so.
-    `faulty`: the ports that are to be up, and are not.
+    `faulty`: the ports that are to be up, and are not. `has_store`: commands can change the store.
     """
 
     state: HostState
@@ -64,6 +64,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     silent: int = 0
     unknown: int = 0
     faulty: tuple[FaultyPort, ...] = ()
+    has_store: bool = True
 
     @property
     def ports(self) -> int:
@@ -153,7 +154,8 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
                 "restore its connection to the store",
             )
         if not self.state.alive and self.state.health is None:
-            return (f"not alive{since}{ports}: start its agent, or 'plait host delete' it",)
+            otherwise = "'plait host delete' it" if self.has_store else "check its power and link"
+            return (f"not alive{since}{ports}: start its agent, or {otherwise}",)
         found: list[str] = []
         if not self.state.alive:
             found.append("its agent runs, but could not set up the switch yet")

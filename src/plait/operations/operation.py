@@ -20,6 +20,7 @@ from click.core import ParameterSource
 from plait.operations.results import Remark, Result
 
 if TYPE_CHECKING:
+    from plait.diagnose.agent_view import AgentView
     from plait.diagnose.bundle.archive import Recording
     from plait.intent import Intent
     from plait.model.numbers import Space
@@ -167,6 +168,8 @@ class Context(ABC):
         self.page: Page | None = None
         """The only part of a list that the caller needs. A list may return more."""
         self._warned: set[str] = set()
+        self.agent_view: AgentView | None = None
+        """Set if the store is unreachable, and `store` has the view of this host's agent instead."""
 
     @property
     @abstractmethod

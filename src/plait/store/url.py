@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
 
@@ -118,6 +118,19 @@ def parse(url: str, *, port: int, options: Sequence[str] = ()) -> ServerUrl:
         tls=tls,
         options=found,
     )
+
+
+def is_same_store(one: str, other: str) -> bool:
+    """Whether two URLs name one store, by a common server. Logins and TLS files may differ."""
+    try:
+        urls = urlsplit(one), urlsplit(other)
+    except ValueError:
+        return False
+    servers = [set(each.netloc.rpartition("@")[2].lower().split(",")) for each in urls]
+    places = {
+        (each.scheme, each.path.strip("/"), dict(parse_qsl(each.query)).get("sentinel")) for each in urls
+    }
+    return len(places) == 1 and not servers[0].isdisjoint(servers[1])
 
 
 def address_of(text: str, scheme: str, default_port: int) -> Address:

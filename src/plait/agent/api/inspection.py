@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from plait.agent.api.calls import Handler, NotNow
+from plait.agent.api.without_store import WithoutStore
 from plait.agent.engine import PORTION, Engine
 from plait.agent.part import Part
 from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters
@@ -53,6 +54,8 @@ class Inspection(Part):
         self._driver = driver
         self._engine = driver.engine
         self._switch = driver.switch
+        if driver.rundir is not None:
+            self.subparts = (WithoutStore(driver),)
 
     def handlers(self) -> Mapping[str, Handler]:
         return {

@@ -7,7 +7,9 @@ from contextlib import aclosing
 from typing import NoReturn, TypedDict
 
 import click
+from msgspec.structs import replace
 
+from plait.diagnose.agent_view import AgentView
 from plait.diagnose.problems import PairOfHosts, ProblemRow, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
@@ -23,7 +25,7 @@ from plait.store.api import Store, StoreUnavailable
 from plait.store.follow import reread
 from plait.store.open import without_password
 
-WELL, DEGRADED = 0, 3
+WELL, NO_STORE, DEGRADED = 0, 1, 3
 COLUMNS = ("host", "state", "datapath", "components", "up", "down", "error", "silent", "unknown", "fast")
 WIDE = ("underlay", "encryption", "version", "controller")
 SPARE = ("datapath", "fast", "components")
@@ -100,6 +102,19 @@ class StatusAnswer(TypedDict):
     chains: list[ChainStatus]
 
 
+class ViewRow(TypedDict):
+    """The host whose agent has answered, and when it lost the store, at the latest."""
+
+    host: str
+    since: str | None
+
+
+class StatusFromAgent(StatusAnswer):
+    """The command's answer while the store is unreachable."""
+
+    agent_view: ViewRow
+
+
 @operation("status", "plait status", "plait status --wait 30 -q", "plait status --watch")
 @click.option(
     "--wait", "wait_s", type=float, metavar="SECONDS", help="Wait until all is well, at most for this time."
@@ -111,10 +126,13 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
     All is well when every declared object is in force, and was seen to work as far as Plait can see. A port
     or service that is not ready gets 3 seconds to come up or to be deleted before it counts as a problem.
 
-    Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer.
+    Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer; the
+    command then shows the view of this host's agent, if one runs.
     """
     if watch and wait_s is not None:
         raise click.UsageError("--wait and --watch exclude each other")
+    if context.agent_view is not None:
+        return await _from_agent(context, context.agent_view)
     if wait_s is None:
         context.refuse_missing_store()
     if watch:
@@ -124,10 +142,29 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
         made = context.bundle.header
         source = f"bundle of {made.made_at} UTC, by Plait {made.version} on {made.machine}"
     else:
-        # The paths of a cluster's certificates are long, and never change.
-        url = without_password(context.store_url).partition("?")[0]
-        source = f"store {url} answers ({answered_ms:.0f} ms)"
+        source = f"store {_short_url(context)} answers ({answered_ms:.0f} ms)"
     return Result(_answer(context, seen), [source, *_text(seen)], code=WELL if seen.is_well else DEGRADED)
+
+
+async def _from_agent(context: Context, view: AgentView) -> Result[StatusFromAgent]:
+    """Report only the problems that the agent sees: an object may look broken because a view lacks parts."""
+    seen = await overview(context.store)
+    reported = {each for host in seen.hosts if host.state.health for each in host.state.health.problems}
+    hosts = tuple(replace(each, has_store=False) for each in seen.hosts)
+    seen = replace(
+        seen, hosts=hosts, of_features=(), others=tuple(each for each in seen.others if each in reported)
+    )
+    answer: StatusFromAgent = {
+        **_answer(context, seen),
+        "agent_view": {"host": view.host, "since": utc_text(view.since)},
+    }
+    source = f"store {_short_url(context)} is unreachable{view.since_text}"
+    return Result(answer, [source, *view.caveats(), *_text(seen)], code=NO_STORE)
+
+
+def _short_url(context: Context) -> str:
+    """The paths of a cluster's certificates are long, and never change."""
+    return without_password(context.store_url).partition("?")[0]
 
 
 async def _read(context: Context, store: Store, wait_s: float | None) -> tuple[Overview, float]:
@@ -182,7 +219,7 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
     return {
         "well": seen.is_well,
         "problems": [row_of(each) for each in seen.verdict],
-        "store": {"url": url, "reachable": True, "problems": list(seen.problems)},
+        "store": {"url": url, "reachable": context.agent_view is None, "problems": list(seen.problems)},
         "hosts": [_row(host) for host in seen.hosts],
         "floating": seen.floating,
         "published": seen.published,
