@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from plait.cluster.files import Files, write
+from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
 
@@ -23,6 +24,15 @@ class MeshOptions(NamedTuple):
 
 
 NO_MESH_OPTIONS = MeshOptions()
+NEW_ENCRYPTION, NEW_MESH = Encryption.WIREGUARD.value, MeshOptions(NEW_PORT, NEW_NETWORK)
+"""The defaults of a new cluster, which labs use, too."""
+REACH = ("watch", "gossip")
+"""The members' reach planes. With gossip, endpoints can start and stop while all managers are down."""
+
+
+def shared(encryption: str, mesh: MeshOptions) -> dict[str, Any]:
+    """Return the options that are the same on all hosts of a cluster."""
+    return {"encryption": encryption, **mesh.as_options(), "reach": list(REACH)}
 
 
 def store_url(files: Files, managers: Sequence[str]) -> str:

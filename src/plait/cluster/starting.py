@@ -19,8 +19,6 @@ from plait.net.source_address import ANY_HOST, source_towards
 
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
-REACH = ("watch", "gossip")
-"""The members' reach planes. With gossip, endpoints can start and stop while all managers are down."""
 LOOPBACK = "127.0.0.1"
 
 
@@ -119,9 +117,7 @@ def as_member(
     wanted: dict[str, Any] = {
         "host": host,
         "store": options.store_url(files, managers),
-        "encryption": encryption,
-        **mesh.as_options(),
-        "reach": list(REACH),
+        **options.shared(encryption, mesh),
         **({} if address is None else {"underlay_address": address}),
     }
     if docker.is_installed():

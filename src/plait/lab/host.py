@@ -98,11 +98,8 @@ class LabHost:
         config = self.agent_options
         keys = {key: value for key, value in (self.agent_config() | options).items() if value is not None}
         config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items()))
-        host = str(keys["host"])
-        self.journal.namespace(self.services_of(host).namespace)
-        digest = digest_of(ovsdb=self._ovsdb, bridge=BRIDGE, host=host)
-        self.journal.namespace(namespace_of(digest))
-        self.journal.namespace(DeviceNamespace(digest).name)
+        for namespace in self.agent_namespaces(str(keys["host"])):
+            self.journal.namespace(namespace)
         # Not by `ip netns exec`, which gives the agent mounts of its own: its namespaces had no name outside.
         inside = ["nsenter", f"--net={netns.RUN_NETNS / self.namespace}"]
         return spawn(
@@ -111,6 +108,11 @@ class LabHost:
             journal=self.journal.path,
             log=self.agent_log,
         )
+
+    def agent_namespaces(self, host: str) -> tuple[str, ...]:
+        """Return the namespaces that an agent with the name `host` may create on this host."""
+        digest = digest_of(ovsdb=self._ovsdb, bridge=BRIDGE, host=host)
+        return self.services_of(host).namespace, namespace_of(digest), DeviceNamespace(digest).name
 
     def agent_config(self) -> dict[str, str | int | float | bool]:
         uplinks = {"bridge_mappings": f"{PHYSICAL}:{OUTSIDE_BRIDGE}"} if self._settings.outside else {}
@@ -309,11 +311,10 @@ class LabHost:
 
 def cluster_options() -> dict[str, Any]:
     """Return the options that `plait cluster init` gives all agents. The others keep their defaults."""
-    # The import loads etcd's client, which would slow down every `plait lab` command.
-    from plait.cluster.options import MeshOptions
-    from plait.cluster.starting import REACH, WIREGUARD
+    # The import loads the library for certificates, which would slow down every `plait lab` command.
+    from plait.cluster import options
 
-    return {"encryption": WIREGUARD, **MeshOptions(NEW_PORT, NEW_NETWORK).as_options(), "reach": list(REACH)}
+    return options.shared(options.NEW_ENCRYPTION, options.NEW_MESH)
 
 
 def plait_command() -> str:

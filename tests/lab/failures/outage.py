@@ -7,7 +7,6 @@ a NAT.
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from plait.cluster.starting import REACH
 from plait.flows.pipeline import Table
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
@@ -16,14 +15,13 @@ from plait.lab.storage import ETCD_PORT
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 
-OPTIONS = {"reach": ",".join(REACH)}
 WITHIN_S = 90
 
 
 @contextmanager
 def three_hosts(name: str) -> Iterator[Lab]:
-    with Lab.up(name, hosts=3, store="etcd", hidden=1) as lab:
-        lab.start_agents(timeout_s=WITHIN_S, **OPTIONS)
+    with Lab.up(name, hosts=3, cluster=True, hidden=1) as lab:
+        lab.start_agents(timeout_s=WITHIN_S)
         lab.network("blue", "10.0.0.0/24")
         for host in lab.hosts:
             for kind in ("stays", "roams"):
@@ -63,7 +61,7 @@ def come(lab: Lab, host: str) -> None:
 
 def restart_agent(lab: Lab, host: str) -> None:
     lab.host(host).kill_agent()
-    lab.host(host).start_agent(**OPTIONS)
+    lab.host(host).start_agent()
 
 
 def wait_forgotten(lab: Lab, end: Endpoint) -> None:

@@ -91,7 +91,8 @@ def init(
         files,
         host=name or str(before.get("host") or hostname()),
         address=own,
-        encryption=encryption or str(before.get("encryption") or (OFF if takes_over else WIREGUARD)),
+        encryption=encryption
+        or str(before.get("encryption") or (OFF if takes_over else options.NEW_ENCRYPTION)),
         takes_over=takes_over,
         mesh=mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over),
     )

@@ -4,10 +4,10 @@ import click
 
 from plait.agent.options.config import sources
 from plait.cli.cluster.steps import options_with
-from plait.cluster.options import MeshOptions
+from plait.cluster.options import NEW_MESH, MeshOptions
 from plait.features.encryption.kernel import mesh_path
 from plait.model.host_uplink import RESERVED_V4
-from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
+from plait.model.mesh import NEW_PORT, Encryption
 from plait.net.host_services import digest_of
 
 
@@ -25,7 +25,7 @@ def for_init(network: str | None, *, is_new: bool) -> MeshOptions:
         return MeshOptions()
     config = options_with({"mesh_network": network})
     if network is None and "mesh_network" not in sources():
-        return MeshOptions(NEW_PORT, NEW_NETWORK)
+        return NEW_MESH
     if config.mesh.overlaps(RESERVED_V4):
         raise click.ClickException(
             f"the mesh {config.mesh} overlaps {RESERVED_V4}, which the host uplink uses: "
