@@ -160,6 +160,7 @@ class Driver:
             self._store_state,
             living=self.planes.living,
             reaches=self.vtep.reaches,
+            physicals=[uplink.physical for uplink in self.config.bridge_mappings],
             on_strangers=self._report_strangers,
             can_have_host_uplink=tenure is None,
             read_additions=self.store.additions,

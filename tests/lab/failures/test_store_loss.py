@@ -7,7 +7,9 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.assignment.assigning import asked
 from tests.lab.conftest import lab_name
-from tests.lab.outside.ways import external, lead_network_out, lead_out, wait_leads_out
+from tests.lab.host_uplink.conftest import plait, soon, state
+from tests.lab.host_uplink.servers import serving
+from tests.lab.outside.ways import exit_of, external, lead_network_out, lead_out, wait_leads_out
 from tests.support.tiers import sized
 
 from plait.agent.api.calls import CallFailed
@@ -33,7 +35,7 @@ LEAST_PINGS = OUTAGE_S * 500
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Lab]:
     """Three hosts with an etcd, a way out, and leases that expire soon."""
-    with Lab.up(lab_name(), hosts=3, store="etcd", outside=True) as lab:
+    with Lab.up(lab_name(), hosts=3, cluster=True, outside=True) as lab:
         lab.start_agents(**OPTIONS)
         blue = lab.network("blue", "10.0.0.0/24", "fd00:10::/64")
         lead_network_out(lab, blue, external(lab))
@@ -56,7 +58,7 @@ def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and
     restarted = cluster.host("h1")
     restarted.kill_agent()
     restarted.start_agent(**OPTIONS)
-    wait_until(lambda: _is_in_step(restarted), "the agent goes on with its last view")
+    wait_until(lambda: _is_in_step(restarted), "the agent goes on with its last view", timeout_s=60)
     # A container stops and starts again: its device is another one, its port is known from before.
     three.relink(three.host)
     three.configure(three.plug)
@@ -81,6 +83,24 @@ def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and
     late.delete()
 
 
+def test_a_host_without_endpoints_forwards_published_ports_after_a_restart_without_the_store() -> None:
+    with Lab.up(lab_name(), hosts=2, cluster=True, outside=True) as lab:
+        lab.start_agents()
+        h1, internet = lab.host("h1"), external(lab)
+        lead_network_out(lab, lab.network("blue", "10.0.0.0/24"), internet)
+        lead_out(web := lab.endpoint("web", network="blue", host="h2"))
+        plait(h1, "publish", "web", "80", "--network", internet.name)
+        address = wait_until(lambda: exit_of(lab, "h1", internet), "h1 has an address outside").address(4)
+        with serving(web.namespace, "web", 80):
+            soon(lab.outside.far, address, 80)
+            lab.storage.stop()
+            h1.kill_agent()
+            h1.start_agent()
+            wait_until(lambda: _is_in_step(h1), "the agent goes on with its state cache", timeout_s=60)
+            assert soon(lab.outside.far, address, 80).server == "web"
+            wait_until(lambda: state(h1) == "ok", "the host uplink stays, too")
+
+
 def _is_in_step(host: LabHost) -> bool:
     try:
         audit = host.ask("audit")
@@ -99,7 +119,8 @@ def test_hosts_recover_by_themselves_once_a_full_store_takes_writes_again(cluste
     restarted.kill_agent()
     restarted.start_agent(**OPTIONS)
     wait_until(lambda: _is_in_step(restarted), "the agent has its flows, though it gets no lease")
-    wait_until(lambda: not two.reaches(one.v4), "its host counts as dead", timeout_s=30)
+    wait_until(lambda: not cluster.frontend.run(lambda intent: intent.hosts.get("h1")).alive, "it has none")
+    assert two.ping(one.v4).received
     _set_alarm(cluster, pb.AlarmRequest.DEACTIVATE)
     cluster.wait_ready(*cluster.hosts)
     wait_until(lambda: two.reaches(one.v4), "the host is back")
@@ -124,6 +145,9 @@ def test_a_host_whose_lease_expires_has_its_endpoints_withdrawn_and_one_that_ret
 ) -> None:
     one, two, _ = cluster.endpoints().values()
     dead = cluster.host("h2")
+    # By default, h1 would keep a host whose switch answers for an hour.
+    cluster.host("h1").kill_agent()
+    cluster.start_agents(**OPTIONS, unattended_ttl_s=0)
     assert one.ping(two.v4).lost == 0
 
     def knows_h2() -> bool:

@@ -5,7 +5,7 @@ Each object that another one names (`store/view_loader.py`) is followed in turn,
 """
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Callable, Collection, Set
 from contextlib import aclosing
 from functools import partial
 
@@ -16,7 +16,7 @@ from plait.agent.part import Part
 from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
 from plait.model.view.needs import Needs
-from plait.model.view.records import Change, Key
+from plait.model.view.records import Change, Key, Uplinks
 from plait.reach.api import Interest
 from plait.reach.hosts import HostDown, HostsKnown, HostUp, Living, living_hosts
 from plait.store.api import Store
@@ -40,6 +40,7 @@ class IntentFeed(Part):
     None: by leases. `reaches`: whether a host's encryption fits this one's. Other hosts count as
     dead, because packets to them would be lost, or leave unencrypted; `on_strangers` gets their names.
     `unwatched` returns the networks whose endpoints are looked up on demand instead of being watched.
+    `physicals`: the physical networks of the configured uplinks, which count until the switch is read.
     `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
     `read_additions`: see `PrefixFollower`.
     """
@@ -53,6 +54,7 @@ class IntentFeed(Part):
         *,
         living: Living | None = None,
         reaches: Callable[[LiveHost], bool] = lambda host: not host.encryption,
+        physicals: Collection[str] = (),
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
         can_have_host_uplink: bool = False,
         read_additions: ReadSnapshots | None = None,
@@ -69,6 +71,7 @@ class IntentFeed(Part):
         self._have_hosts_changed = asyncio.Event()
         self.unwatched: Callable[[], frozenset[str]] = frozenset
         self._unplugged = (host_uplink.PHYSICAL,) if can_have_host_uplink else ()
+        self._physicals = physicals
         self._joined: frozenset[str] = frozenset()
         self._decoder = ReportingDecoder(engine.faults)
         self._loader = ViewLoader(engine.view, AGENT_SOURCES, self._decoder)
@@ -87,6 +90,11 @@ class IntentFeed(Part):
             (ExternalSource, ""),
             (GatewaysSource, here),
         )
+        self._always_wanted = set(self._of_uplinks if physicals else ())
+        if can_have_host_uplink:
+            self._always_wanted.add((ExternalSource, ""))
+        # Until these are read, they keep the state cache's external networks and routers in the view.
+        self._loader.open(self._always_wanted)
         engine.on_dirty(self._follow_uplinks, endpoints=False)
         engine.on_dirty(self._follow_new_networks, endpoints=False)
         engine.gate.wait_for(PortsSource.named(engine.view.host), HOSTS)
@@ -115,8 +123,7 @@ class IntentFeed(Part):
     def _wanted(self) -> set[SourceId]:
         needed = self._needs()
         self._follow_endpoints(needed.joined)
-        wanted = self._loader.wanted(needed)
-        return wanted | {(ExternalSource, "")} if self._unplugged else wanted
+        return self._loader.wanted(needed) | self._always_wanted
 
     def _follow_uplinks(self, dirty: set[Key]) -> None:
         """Keep the gate closed until the external networks are read, too."""
@@ -126,7 +133,8 @@ class IntentFeed(Part):
 
     def _needs(self) -> Needs:
         external = self._loader.get(ExternalSource, "")
-        return self._loader.needs(() if external is None else external.networks(self._unplugged))
+        unread = self._physicals if self._engine.view.get(Uplinks, "") is None else ()
+        return self._loader.needs(() if external is None else external.networks((*self._unplugged, *unread)))
 
     def _follow_new_networks(self, dirty: set[Key]) -> None:
         if any(key.kind == "network" and key.id not in self._interest.networks for key in dirty):
