@@ -13,7 +13,7 @@ from typing import Protocol
 
 import msgspec
 
-from plait.intent import Intent, NotFound, PortSpec
+from plait.intent import Intent, IntentError, NotFound, PortSpec
 from plait.lab import netns
 from plait.lab.errors import CommandError, LabError
 from plait.lab.frontend import Frontend
@@ -25,6 +25,7 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model import checks
 from plait.model.entities import Port, PortStatus
+from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.net.files import replace_file
 
 FALLBACK_MTU_BYTES = 1280
@@ -175,7 +176,7 @@ class Endpoint:
     def connect(self, spec: PortSpec, *, timeout_s: float = 30, dad: bool = False) -> None:
         """Make the port that `spec` describes, wait until its agent reports `up`, and configure `eth0`.
 
-        Raises IntentError (NotUp with what is missing after `timeout_s`).
+        Raises IntentError (NotUp with what is missing after `timeout_s`; an MTU too small for IPv6).
         """
         port = self.lab.frontend.run(lambda intent: intent.ports.create(spec))
         self._remember(msgspec.structs.replace(self.record, network=port.network, port=port.id))
@@ -184,6 +185,8 @@ class Endpoint:
         lengths = {subnet.id: subnet.prefix.partition("/")[2] for subnet in subnets}
         addresses = tuple(f"{fixed.address}/{lengths[fixed.subnet]}" for fixed in port.addresses)
         mtu_bytes = status.mtu_bytes or FALLBACK_MTU_BYTES
+        if mtu_bytes < MIN_MTU_BYTES and any(":" in address for address in addresses):
+            self.lab.frontend.run(lambda intent: _refuse_small_mtu(intent, port.network))
         self.configure(Plug(mac=port.mac, addresses=addresses, mtu_bytes=mtu_bytes), dad=dad)
 
     def move(self, host: str, *, timeout_s: float = 30) -> None:
@@ -298,6 +301,13 @@ class Endpoint:
     def _remember(self, record: Record) -> None:
         self.record = record
         replace_file(self._path, msgspec.json.encode(record), mode=0o644)
+
+
+async def _refuse_small_mtu(intent: Intent, network: str) -> None:
+    """Raise IntentError if a network can't carry IPv6."""
+    hosts = [state.live for state in await intent.hosts.list() if state.live is not None]
+    if (problem := too_small_for_ipv6(await intent.networks.get(network), hosts)) is not None:
+        raise IntentError(*problem)
 
 
 def _setting_up(plug: Plug, *, dad: bool = False) -> list[str]:
