@@ -53,8 +53,8 @@ check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (
 # Labs count packets, so they run after the tests that keep all processors busy, not beside them.
 test: setup ## As check, and the store contracts and the main lab tests of each feature; CI runs this
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint quick-neutron
-	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
-	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --strict-skips --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --strict-skips --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
 
 quick-neutron:
 	SUITES=quick scripts/openstack

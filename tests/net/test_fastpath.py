@@ -15,9 +15,13 @@ COMPILE = Path(__file__).parents[2] / "scripts/fastpath"
 NO_COMPILER = 77
 
 
-def test_the_programs_are_made_of_their_source(tmp_path: Path) -> None:
+def test_the_programs_are_made_of_their_source() -> None:
     digest = hashlib.sha256(b"".join(each.read_bytes() for each in SOURCES)).hexdigest()
     assert digest.encode() in OBJECT.read_bytes(), "run scripts/fastpath"
+
+
+@pytest.mark.slow
+def test_the_source_of_the_programs_compiles(tmp_path: Path) -> None:
     done = subprocess.run([COMPILE, tmp_path / "again.o"], capture_output=True, text=True, check=False)
     if done.returncode == NO_COMPILER:
         pytest.skip(done.stderr.strip())

@@ -1,4 +1,4 @@
-"""The host uplink beside the real ufw and firewalld, which `make firewalls` unpacks into $FIREWALLS_ROOT."""
+"""The host uplink beside the real ufw and firewalld, which `make uplink` unpacks into $FIREWALLS_ROOT."""
 
 import json
 import os
@@ -23,9 +23,7 @@ from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 
 ROOT = os.environ.get("FIREWALLS_ROOT")
-pytestmark = pytest.mark.skipif(
-    ROOT is None, reason="ufw and firewalld are not unpacked: see `make firewalls`"
-)
+pytestmark = pytest.mark.skipif(ROOT is None, reason="ufw and firewalld are not unpacked: see `make uplink`")
 
 # The packages lie over this machine's files, in mounts of their own. Nothing is written to the machine.
 _MAKE = """
@@ -50,7 +48,7 @@ _BUS = """<busconfig><listen>unix:path=/run/bus</listen><policy context="default
 @pytest.fixture
 def firewalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Servers, str]]:
     """Yield servers, and a program that runs its arguments on h1 with the firewalls' files."""
-    with Lab.up(lab_name(), hosts=2, provider=True, encryption=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         h1, made, layers = lab.host("h1"), tmp_path / "made", tmp_path / "layers"
         layers.mkdir()
         enter = ["nsenter", f"--net={netns.RUN_NETNS / h1.namespace}"]
@@ -145,7 +143,7 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
 
 
 def test_ufw_is_opened_for_the_cluster_and_closed_again(firewalled: tuple[Servers, str]) -> None:
-    shell(*firewalled, "ufw allow from 172.16.0.0/24 to any port 2379 proto tcp; ufw --force enable")
+    shell(*firewalled, "ufw allow from 203.0.113.0/24 to any port 2379 proto tcp; ufw --force enable")
     opens_and_closes(*firewalled, reload="ufw reload", rules="ufw show added")
 
 

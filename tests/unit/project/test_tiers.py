@@ -48,11 +48,31 @@ def untidy():
 @flaky("a reason")
 def test_last({fixture}): ...
 """
+SKIPS = """
+@pytest.fixture
+def server():
+    pytest.skip("etcd not found")
+
+def test_by_fixture(server): ...
+
+@pytest.mark.skipif(True, reason="Compose is missing: make setup")
+def test_by_mark(): ...
+
+def test_by_call():
+    pytest.skip("needs root")
+
+def test_of_another_kernel():
+    pytest.skip("this kernel has no WireGuard")
+
+@pytest.mark.xfail
+def test_known_fault():
+    assert False
+"""
 
 
 def output_of(folder: Path, tests: str, *options: str) -> str:
     (folder / "test_some.py").write_text(HEAD + tests)
-    plugins = ("-p", "tests.support.tiers", "-p", "pytest_rerunfailures")
+    plugins = ("-p", "tests.support.tiers", "-p", "tests.support.skips", "-p", "pytest_rerunfailures")
     command = [sys.executable, "-m", "pytest", "-rfER", *plugins, *options]
     env = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False).stdout
@@ -61,6 +81,12 @@ def output_of(folder: Path, tests: str, *options: str) -> str:
 def test_slow_tests_and_most_seeds_run_only_with_the_option(tmp_path: Path) -> None:
     assert "= 2 passed, 1 deselected" in output_of(tmp_path, SIZES)
     assert "= 11 passed" in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
+
+
+def test_a_missing_program_fails_a_strict_run(tmp_path: Path) -> None:
+    assert "= 4 skipped, 1 xfailed in" in output_of(tmp_path, SKIPS)
+    assert "= 1 failed, 1 skipped, 1 xfailed, 2 errors in" in output_of(tmp_path, SKIPS, "--strict-skips")
+    assert "= 1 error in" in output_of(tmp_path, "pytest.importorskip('absent')", "--strict-skips")
 
 
 def test_only_a_marked_test_is_retried_and_the_summary_lists_it(tmp_path: Path) -> None:
