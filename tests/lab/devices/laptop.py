@@ -1,8 +1,11 @@
 """A laptop with a stock wg-quick, behind a NAT on the internet of a lab's provider."""
 
 import os
+import signal
 import subprocess
 from itertools import count
+
+from tests.support.power import processes_in
 
 from plait.lab import netns
 from plait.lab.host import plait_command
@@ -19,6 +22,13 @@ def plait(lab: Lab, line: str, *, status: int = 0) -> subprocess.CompletedProces
     done = subprocess.run(command, env=os.environ | host.env, capture_output=True, text=True, check=False)
     assert done.returncode == status, done.stdout + done.stderr
     return done
+
+
+def switch_laptops_off(lab: Lab) -> None:
+    """End each laptop's `wireguard-go`, which would outlive the lab."""
+    for folder in lab.directory.glob("laptop*"):
+        for process in processes_in(lab.settings.namespace(folder.name)):
+            process.signal(signal.SIGTERM)
 
 
 class Laptop:

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.devices.laptop import Laptop, plait
+from tests.lab.devices.laptop import Laptop, plait, switch_laptops_off
 from tests.lab.forward.laptop import site_of
 from tests.lab.host_uplink.servers import ask, is_silent, serving
 from tests.lab.observe.conftest import Observer
@@ -32,7 +32,7 @@ slow = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def lab():
-    with Lab.up(lab_name(), hosts=2, provider=True, encryption=True, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
         for line in (
@@ -42,6 +42,7 @@ def lab():
         ):
             plait(lab, line)
         yield lab
+        switch_laptops_off(lab)
 
 
 @pytest.fixture(scope="module")
@@ -277,7 +278,7 @@ def test_a_taken_port_is_reported_and_adds_nothing(lab):
 @slow
 def test_a_standby_with_the_same_key_takes_over_by_a_floating_ip(lab, db):
     """The provider moves the address by its NAT. Nobody touches the client."""
-    address, table = "203.0.113.7", "table ip floating"
+    address, table = "192.0.2.7", "table ip floating"
 
     def float_to(host):
         inward = f"ip daddr {address} ip daddr set {host.address}"

@@ -54,15 +54,18 @@ def passing(end: Endpoint, *addresses: str, port: int = HTTPS) -> set[str]:
 
 
 @contextmanager
-def lab_with_internet() -> Iterator[tuple[Lab, Internet]]:
-    with Lab.up(lab_name(), hosts=1, outside=True) as lab, (internet := Internet()).serving(lab):
+def lab_with_internet(*, cluster: bool = True) -> Iterator[tuple[Lab, Internet]]:
+    with (
+        Lab.up(lab_name(), hosts=1, outside=True, cluster=cluster) as lab,
+        (internet := Internet()).serving(lab),
+    ):
         yield lab, internet
 
 
 @pytest.fixture(scope="package")
 def world() -> Iterator[World]:
     with lab_with_internet() as (lab, internet):
-        lab.start_agents(dns_upstreams=upstream_of(lab), lease_ttl_s=60)
+        lab.start_agents(dns_upstreams=upstream_of(lab))
         yield World(lab, internet)
 
 

@@ -8,7 +8,8 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_controller_opens_the_addresses_of_allowed_names() -> None:
-    with lab_with_internet() as (lab, internet):
+    # Not a cluster's configuration, because hosts without an agent can't encrypt.
+    with lab_with_internet(cluster=False) as (lab, internet):
         lab.pool.start("h1")
         world = World(lab, internet)
         end = world.member(world.group("--domain *.example.com --port 443"))

@@ -24,6 +24,7 @@ _LEADS = re.compile(r"dl_dst=([0-9a-f:]{17}) actions=(?:set_field:([0-9a-f.:]+)-
 @contextmanager
 def five_hosts(name: str, reach: str, **options: float) -> Iterator[Lab]:
     """With agents, and two endpoints on each: `h1-1`, which may change, `h1-2`, which stays, ..."""
+    # Not a cluster's configuration: each reach plane is tested alone, and BGP runs on the plain underlay.
     with Lab.up(name, hosts=5, store="etcd") as lab:
         if "evpn" in reach:
             gobgp.join(lab.hosts.values())

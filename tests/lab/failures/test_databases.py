@@ -24,7 +24,7 @@ pytestmark = [
 @contextmanager
 def cluster(store: str, **options: float) -> Iterator[Lab]:
     """Two hosts with an endpoint each."""
-    with Lab.up(lab_name(), hosts=2, store=store) as lab:
+    with Lab.up(lab_name(), hosts=2, store=store, cluster=True) as lab:
         lab.start_agents(**options)
         lab.network("blue", "10.0.0.0/24")
         one, two = (lab.endpoint(f"on-{host}", network="blue", host=host) for host in lab.hosts)

@@ -1,4 +1,5 @@
-"""A host whose switch falls silent. Leases last for minutes here, so only probes can withdraw it.
+"""A host whose switch falls silent. Only probes can withdraw it here: leases last for minutes, and
+gossip is off.
 
 `bench/run lost` has the times, with the default options.
 """
@@ -6,7 +7,6 @@
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name, refused_by_datapaths
@@ -21,14 +21,14 @@ from plait.wire.tunnel_probe import MAC
 
 pytestmark = pytest.mark.slow
 
-OPTIONS = {"lease_ttl_s": 300, "host_silence_s": 0.5}
+OPTIONS = {"lease_ttl_s": 300, "reach": "watch", "host_silence_s": 0.5}
 PATIENCE_S = 60
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Lab]:
     """Three hosts whose store is a file: a host without a link still reaches it."""
-    with Lab.up(lab_name(), hosts=3) as lab:
+    with Lab.up(lab_name(), hosts=3, cluster=True, store="sqlite") as lab:
         lab.start_agents(**OPTIONS)
         lab.network("blue", "10.0.0.0/24")
         for name in ("h1", "h3"):
@@ -41,7 +41,6 @@ def cut_off(lab: Lab, name: str) -> Iterator[None]:
     """Cut a host's link, once it has answered the others: one that never did is not missed."""
     others = [host for host in lab.hosts.values() if host.name != name]
     for host in others:
-        wait_until(partial(host.has_next_hops, lab.host(name).address), f"{host.name} knows the way")
         # This brings the counters up to date: else echoes of an earlier test would count as new.
         host.switch.appctl("revalidator/purge")
     before = {host: returned_echoes(host) for host in others}

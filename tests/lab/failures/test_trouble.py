@@ -18,13 +18,13 @@ from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-OPTIONS: dict[str, str | int | float | bool] = {"lease_ttl_s": 2, "reach_grace_s": 4, "stopped_ttl_s": 600}
+OPTIONS = {"lease_ttl_s": 2, "reach_grace_s": 4, "stopped_ttl_s": 600, "unattended_ttl_s": 2}
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Lab]:
     """Three hosts with an etcd and leases that expire soon; the third is free."""
-    with Lab.up(lab_name(), hosts=3, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=3, cluster=True) as lab:
         for name in ("h1", "h2"):
             lab.host(name).start_agent(**OPTIONS)
         lab.wait_ready("h1", "h2")
@@ -103,13 +103,17 @@ def test_a_second_agent_of_one_name_says_so_and_disturbs_nobody_until_the_first_
     one, two = cluster.endpoints()["on-h1"], cluster.endpoints()["on-h2"]
     stranger = cluster.host("h3")
     pings = Pinger(one.namespace, [two.v4], interval_s=0.002).start()
-    stranger.start_agent(**OPTIONS | {"host": "h2"})
+    stranger.start_agent(**OPTIONS, host="h2")
+    # It opens its socket only after it has joined the mesh.
+    wait_until(lambda: "another agent runs as 'h2'" in stranger.agent_log.read_text(), "the mesh refuses it")
+    stranger.kill_agent()
+    stranger.start_agent(**OPTIONS, host="h2", encryption="off")
 
     def trouble() -> str:
         return str(stranger.ask("status")["components"].get("host name", ""))
 
     wait_until(lambda: stranger.agent_socket.exists() and "another agent" in trouble(), "it says so")
-    assert cluster.host("h2").address in trouble()
+    assert cluster.frontend.run(lambda intent: intent.hosts.get("h2")).live.vtep in trouble()
     assert stranger.ask("status")["flows"] == 0
     assert pings.wait_answered(500)
     cluster.wait_ready("h1", "h2")

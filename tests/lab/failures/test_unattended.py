@@ -13,26 +13,18 @@ from plait.lab import netns
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
-from plait.store import keys
-from plait.store.api import Delete
 
-OPTIONS = {"lease_ttl_s": 300, "host_silence_s": 2, "unattended_ttl_s": None, "reach_grace_s": 0}
+OPTIONS = {"stopped_ttl_s": 2, "reach_grace_s": 0}
 
 
 @pytest.fixture(scope="module")
 def pair() -> Iterator[Lab]:
-    with Lab.up(lab_name(), hosts=2) as lab:
+    with Lab.up(lab_name(), hosts=2, cluster=True) as lab:
         lab.start_agents(**OPTIONS)
         lab.network("blue", "10.0.0.0/24")
         for name in lab.hosts:
             lab.endpoint(f"on-{name}", network="blue", host=name)
         yield lab
-
-
-def end_lease(lab: Lab) -> None:
-    """Remove the records of h2, as the store does at the end of their lease."""
-    records = [Delete(keys.host("h2")), Delete(keys.health("h2"))]
-    lab.frontend.run(lambda intent: intent.store.commit([], records))
 
 
 def test_a_host_outlives_its_lease_while_its_switch_answers_unless_it_was_stopped(pair: Lab) -> None:
@@ -41,8 +33,9 @@ def test_a_host_outlives_its_lease_while_its_switch_answers_unless_it_was_stoppe
     pings = Pinger(near.namespace, [far.v4], interval_s=0.01).start()
     watch = FlowWatch.start(pair.host("h1"))
     host.kill_agent()
-    end_lease(pair)
-    wait_until(lambda: "agent down" in status_of(pair, "h2").problems[0], "h1 keeps h2", timeout_s=PATIENCE_S)
+    wait_until(
+        lambda: "agent down" in str(status_of(pair, "h2").problems), "h1 keeps h2", timeout_s=PATIENCE_S
+    )
     assert pings.wait_answered(50)
     assert (watch.stop(), pings.stop(wait_s=10).lost) == ([], 0)
 
@@ -56,5 +49,4 @@ def test_a_host_outlives_its_lease_while_its_switch_answers_unless_it_was_stoppe
     pair.wait_ready("h2")
     wait_until(lambda: status_of(pair, "h2").state.host.silent_since is None, "h2 is attended again")
     host.kill_agent(signal.SIGTERM)
-    end_lease(pair)
     wait_forgotten(pair, far)

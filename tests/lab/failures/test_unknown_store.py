@@ -21,7 +21,7 @@ from plait.store import keys
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Lab]:
     """Two hosts with an etcd, and an endpoint on each."""
-    with Lab.up(lab_name(), hosts=2, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=2, cluster=True) as lab:
         lab.start_agents()
         lab.network("blue", "10.0.0.0/24")
         lab.endpoint("one", network="blue", host="h1")

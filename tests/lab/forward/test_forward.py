@@ -47,7 +47,7 @@ _numbers = count(1)
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab.up(lab_name(), hosts=2, encryption=True, store="etcd") as lab:
+    with Lab.up(lab_name(), hosts=2, cluster=True) as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
         yield lab

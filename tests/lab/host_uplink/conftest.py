@@ -25,9 +25,8 @@ OPTIONS = {"docker": True}
 
 @pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
-    with Lab.up(lab_name(), hosts=2, provider=True, encryption=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         lab.start_agents(**OPTIONS)
-        lab.enable_host_uplink()
         yield lab
 
 

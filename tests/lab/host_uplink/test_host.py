@@ -212,6 +212,7 @@ def snapshot(host: LabHost) -> list[str]:
 
 
 def test_a_host_keeps_its_routes_routes_for_no_neighbour_and_is_left_as_it_was() -> None:
+    # Not a cluster's configuration, because the test records the host before it has the host uplink.
     with Lab.up(lab_name(), hosts=1, provider=True, encryption=True) as lab:
         lab.start_agents()
         h1, gateway = lab.host("h1"), lab.settings.fabric
@@ -270,7 +271,7 @@ def test_a_host_keeps_its_routes_routes_for_no_neighbour_and_is_left_as_it_was()
 
 
 def test_a_rebooted_host_has_its_published_ports_again() -> None:
-    with Lab.up(lab_name(), hosts=2, provider=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         lab.start_agents()
         lab.network("web", "10.0.0.0/24")
         h1 = lab.host("h1")

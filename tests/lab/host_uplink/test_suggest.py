@@ -41,10 +41,9 @@ SERVICE = "{image: lab, pull_policy: never, stop_signal: SIGKILL, command: [slee
 @pytest.fixture
 def lab() -> Iterator[Lab]:
     """A lab of its own, because the test restarts the store."""
-    with Lab.up(lab_name(), hosts=1, provider=True, store="etcd") as lab, (dns := Internet()).serving(lab):
+    with Lab.up(lab_name(), hosts=1, provider=True, cluster=True) as lab, (dns := Internet()).serving(lab):
         dns.records = {each: [f"{each}. A {FAR_V4}"] for each in (API, "other.example.com")}
         start_agent(lab)
-        lab.enable_host_uplink()
         yield lab
 
 

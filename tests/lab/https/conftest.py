@@ -19,9 +19,8 @@ def lab() -> Iterator[Lab]:
         require("dockerd", "docker", "caddy", "pebble", "openssl")
     except LabError as error:
         pytest.skip(str(error))
-    with Lab.up(lab_name(), hosts=2, provider=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         lab.start_agents(docker=True, dns_upstreams=FAR_V4)
-        lab.enable_host_uplink()
         yield lab
 
 

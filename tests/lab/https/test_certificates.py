@@ -54,9 +54,8 @@ class Proxies:
 
 @pytest.fixture(scope="module")
 def proxies() -> Iterator[Proxies]:
-    with Lab.up(lab_name(), hosts=3, provider=True) as lab:
+    with Lab.up(lab_name(), hosts=3, provider=True, cluster=True) as lab:
         lab.start_agents(dns_upstreams=FAR_V4)
-        lab.enable_host_uplink()
         with Pebble(lab).running(lifetime_s=LIFETIME_S) as ca:
             yield Proxies(lab, ca)
 

@@ -9,7 +9,16 @@ def test_every_claim_of_the_demo_holds(machine: Machine) -> None:
     done = machine.run("plait", "lab", "demo", "--name", lab_name())
     assert done.returncode == 0, f"{done.stdout}{done.stderr}"
     assert "All of it held: " in done.stdout
+    assert done.stderr == ""
     assert done.stdout.count("\n") <= 48, done.stdout
+
+
+@pytest.mark.slow
+def test_the_demo_warns_and_goes_on_without_etcd(machine: Machine) -> None:
+    machine.shell("mount --bind /dev/null $(command -v etcd)")
+    done = machine.run("plait", "lab", "demo", "--name", lab_name())
+    assert done.returncode == 0, f"{done.stdout}{done.stderr}"
+    assert "without encryption; etcd not found: apt-get install etcd-server" in done.stderr
 
 
 @pytest.mark.slow

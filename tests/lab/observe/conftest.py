@@ -67,8 +67,10 @@ def do(lab: Lab, *lines: str) -> None:
 
 @pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
-    store = os.environ.get("PLAIT_OBSERVED_STORE", "sqlite")
-    with Lab.up(lab_name(), hosts=2, store=store, outside=True, fast_path=not has_kernel_datapath()) as lab:
+    store = os.environ.get("PLAIT_OBSERVED_STORE")
+    with Lab.up(
+        lab_name(), hosts=2, store=store, outside=True, cluster=True, fast_path=not has_kernel_datapath()
+    ) as lab:
         lab.start_agents()
         yield lab
 

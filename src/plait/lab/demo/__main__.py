@@ -1,6 +1,8 @@
 """The main job in a minute: containers on three hosts reach each other where they may, and only there.
 
-Everything in it is real: three Open vSwitches, three agents, tunnels between them. It checks all its claims.
+Everything in it is real: three Open vSwitches, three agents, etcd and WireGuard, configured as by
+`plait cluster init`. It checks all its claims.
+
 Run it by `make demo` or `plait lab demo`; it ends with status 1 when a claim does not hold. With
 `--controllers N` the hosts have no agents.
 """
@@ -13,14 +15,13 @@ from time import monotonic
 from plait.lab.demo import demo_outside, demo_project
 from plait.lab.demo.demo_stage import Check, Stage
 from plait.lab.endpoint import Endpoint
+from plait.lab.errors import LabError, require
+from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 
 SUBNETS = ("10.0.0.0/24", "fd00:10::/64")
 HOSTS = ("h1", "h2", "h3")
-
-PATIENCE = {"lease_ttl_s": 60}
-"""On a slow machine an agent that is killed and starts again must not count as a dead host."""
 
 
 def play(stage: Stage) -> None:
@@ -92,7 +93,7 @@ def _kill(stage: Stage, red: list[Endpoint]) -> None:
     ping.wait_answered(50)
     stage.lab.host("h1").kill_agent()
     ping.wait_answered(100)
-    stage.lab.start_agents(**PATIENCE)
+    stage.lab.start_agents(**AS_INSTALLED)
     ping.wait_answered(100)
     report = ping.stop(wait_s=10)
     stage.claim(str(report), holds=report.lost == 0)
@@ -110,17 +111,31 @@ def _kill_controller(stage: Stage, red: list[Endpoint]) -> None:
     stage.claim(str(report), holds=report.lost == 0)
 
 
+def _has_programs_of_cluster() -> bool:
+    """Return whether etcd and WireGuard are installed, and warn if they are not."""
+    require()
+    try:
+        require("etcd", "wg", "wireguard-go")
+    except LabError as error:
+        print(f"The demo runs with SQLite and without encryption; {error}", file=sys.stderr)
+        return False
+    return True
+
+
 def main(name: str | None = None, controllers: int | None = None) -> int:
     """Play the demo in a lab of its own, which is gone afterwards; return the exit code. Raises LabError."""
     began = monotonic()
+    # Hosts without an agent can't encrypt, and have no host uplink: they get uplinks with a pool.
+    outside = bool(controllers)
+    cluster = not controllers and _has_programs_of_cluster()
     driven = f", and {controllers} controllers" if controllers else " and agent"
     print(f"Three hosts, each with its own Open vSwitch{driven}: ", end="", flush=True)
-    # Hosts without an agent have no host uplink: they get uplinks with a pool.
-    with Lab.up(name, hosts=len(HOSTS), outside=bool(controllers), provider=not controllers) as lab:
+    with Lab.up(name, hosts=len(HOSTS), outside=outside, provider=not outside, cluster=cluster) as lab:
         if controllers:
             lab.pool.start(controllers=controllers)
         else:
-            lab.start_agents(**PATIENCE)
+            lab.start_agents(**AS_INSTALLED)
+            lab.enable_host_uplink()
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
         play(stage)

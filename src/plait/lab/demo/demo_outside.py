@@ -34,7 +34,6 @@ def play(stage: Stage, web: Endpoint, other: Endpoint, db: Endpoint) -> None:
 
 def _lead_out_by_hosts(stage: Stage, web: Endpoint) -> None:
     stage.scene("Egress: each host has one NIC and one address, which it uses for SNAT")
-    stage.plait("host-uplink", "enable")
     stage.plait("router", "set-gateway", "edge", "host")
     _gets_out(stage, web)
 
