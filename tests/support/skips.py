@@ -18,7 +18,7 @@ _ACCEPTED = (
     # The checkout is shallow or private.
     r"\bthis checkout\b",
     # The test does not apply to one of its parameters.
-    r"\bit has room for itself|\bunless both speak RFC 4684",
+    r"\bit has room for itself|\bunless both speak RFC 4684|\bgot empty parameter set",
 )
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
