@@ -15,7 +15,7 @@ from plait.api.rest.operations import RestOperation
 from plait.api.running.stores import Precondition, versioned
 from plait.cli.document import commands
 from plait.cli.main import cli
-from plait.intent import Intent
+from plait.intent import Intent, PortSpec
 from plait.store.memory import MemoryStore
 
 pytestmark = pytest.mark.xdist_group("api")
@@ -153,3 +153,15 @@ def test_a_body_is_json_with_or_without_a_byte_order_mark(member):
     body = b'\xef\xbb\xbf{"name": "g"}\r\n'
     assert member("POST", "groups", data=body, headers={"Content-Type": "text/plain"}).status_code == 415
     member.ok("POST", "groups", data=body, headers={"Content-Type": "Application/JSON; charset=utf-8"})
+
+
+def test_a_path_names_all_ports_of_a_service_of_compose(served, member):
+    member.ok("POST", "networks", {"name": "back", "subnets": ["10.1.0.0/24"]})
+    alike = {"workload": "shop/api", "aliases": ("shop-api-1",), "namespace": "/run/netns/api"}
+    specs = [PortSpec(name=f"in-{each}", network=each, **alike) for each in ("web", "back")]
+    served.in_store(lambda store: Intent(store, project=member.project).ports.create_many(specs))
+    assert len(member.ok("GET", "ports/shop%2Fapi/who")["ports"]) == 2
+    tag = member("GET", "ports/shop-api-1").headers["ETag"]
+    member.ok("PATCH", "ports/shop%2Fapi", {"enabled": False}, headers={"If-Match": tag})
+    assert [member.ok("GET", f"ports/{each.name}")["enabled"] for each in specs] == [False, False]
+    assert served.client("member")("GET", "ports/shop%2Fapi").status_code == 404

@@ -374,3 +374,26 @@ def test_services_of_compose_with_one_name_show_their_projects_first(watch, site
     view.send("allow blog-web-1 wiki-web-2 tcp 80 no_group")
     expect(view.page.locator(".box b")).to_have_text(["web", "web"])
     expect(view.page.locator(".box small")).to_have_text(["blog · ×2", "wiki · ×2 · :80"])
+
+
+def test_a_container_in_two_networks_counts_once_and_goes_by_its_name(watch, site, visit):
+    async def create(store):
+        intent = Intent(store, project="two")
+        for number, network in enumerate(("front", "back")):
+            await intent.networks.create(network, subnets=(f"10.22.{number}.0/24",))
+        for name, network in (("api", "back"), ("api", "front"), ("web", "front")):
+            alike = {"workload": f"shop/{name}", "aliases": (f"shop-{name}-1",), "namespace": f"/run/{name}"}
+            await intent.ports.create(PortSpec(name=f"docker-{name}-{network}", network=network, **alike))
+
+    site.call(create)
+    view = watch("two")
+    view.send("allow docker-web-front docker-api-front tcp 80 no_group")
+    expect(view.page.locator(".box small")).to_have_text(["shop", "shop · :80"])
+    expect(view.rows).to_contain_text(["shop-api-1"])
+    page = visit(site.server, view="endpoints", project="two")
+    expect(page.locator("tbody a")).to_have_text(["shop-api-1", "shop-api-1", "shop-web-1"])
+    page.locator("tbody a").first.click()
+    expect(view.aside).to_contain_text("Other networks")
+    expect(view.aside.get_by_label("Who may reach it")).to_contain_text("docker-api-front")
+    visit(site.server, view="why", project="two", to="shop-api-1", **{"from": "shop/web"})
+    expect(page.locator("main")).to_contain_text("into shop-api-1")

@@ -6,11 +6,13 @@ from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import BaseRoute, Route, WebSocketRoute
+from starlette.routing import BaseRoute, Match, Route, WebSocketRoute
+from starlette.types import Scope
 
 from plait import features
 from plait.api import protocol
@@ -86,7 +88,7 @@ class Api:
         paths[f"{ROOT}/events"] = {"GET": self._events}
         paths.update({each.path: {"GET": refuse_plain_request} for each in self._websockets})
         routes: list[BaseRoute] = [
-            Route(path, PathEndpoint(methods, self._authenticator, anonymous, self.stopping))
+            _Route(path, PathEndpoint(methods, self._authenticator, anonymous, self.stopping))
             for path, methods in paths.items()
         ]
         routes += [
@@ -153,6 +155,20 @@ def _page() -> list[Route]:
 
     files = (each for each in _PAGE.rglob("*") if each.suffix in _MEDIA_TYPES)
     return [Route(f"/{each.relative_to(_PAGE)}".removesuffix("index.html"), served(each)) for each in files]
+
+
+class _Route(Route):
+    """A route whose parameter `port` may have an encoded slash, as in `shop%2Fapi`."""
+
+    def matches(self, scope: Scope) -> tuple[Match, Scope]:
+        raw = scope.get("raw_path") or b""
+        if "port" not in self.param_convertors or b"%2f" not in raw.lower():
+            return super().matches(scope)
+        path = "/".join(unquote(each).replace("/", "%2F") for each in raw.split(b"/"))
+        match, found = super().matches({**scope, "path": path})
+        if match is not Match.NONE:
+            found["path_params"]["port"] = found["path_params"]["port"].replace("%2F", "/")
+        return match, found
 
 
 async def _unknown_path(request: Request, error: Exception) -> Response:

@@ -390,7 +390,8 @@ class ConnectionCheck:
         """Return which rule or default denies it, in words; "" when it is allowed."""
         if judgement.is_allowed:
             return ""
-        where = f"{'into' if judgement.direction is Direction.INGRESS else 'out of'} {judgement.port.name!r}"
+        side = "into" if judgement.direction is Direction.INGRESS else "out of"
+        where = f"{side} {judgement.port.shown_name!r}"
         if judgement.rule is None:
             group = judgement.group.id if judgement.group is not None else judgement.port.groups[0]
             name = self._stored.name_of("group", group)

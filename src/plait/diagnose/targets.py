@@ -20,11 +20,13 @@ import msgspec
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.errors import IntentError, NotFound, SoughtName
 from plait.intent.lookup import names
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.services.service_spec import TASKS
 from plait.model import domains as outside_names
 from plait.model.checks import Invalid
+from plait.model.containers import PORT
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.flooding import is_switch_port
@@ -87,7 +89,7 @@ async def of_project(store: Store, project: str, target: str) -> Target | None:
     """A port or a service by name or id, or an address; None if it is none of these."""
     port, service = None, None
     with suppress(NotFound, Invalid):
-        port = (await names.resolve(store, Port, project, target))[0]
+        port = (await names.resolve(store, Port, project, target.removeprefix(PORT)))[0]
     with suppress(NotFound, Invalid):
         service = (await names.resolve(store, Service, project, target))[0]
     if port is not None:
@@ -202,13 +204,14 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
 
     A question without a number takes the first published port. Raises NotFound, IntentError, StoreError.
     """
-    target = await _target(store, project, name)
+    targets = await _targets(store, project, name)
+    target, ids = targets[0], {each.id for each in targets}
     of_floating, of_published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
     floating = {each.id: each for each in readable(FloatingAddress, of_floating.items)}
     published = [
-        each for each in readable(Publication, of_published.items) if target.id in (each.port, each.service)
+        each for each in readable(Publication, of_published.items) if ids & {each.port, each.service}
     ]
-    own = [each.address for each in floating.values() if each.port == target.id]
+    own = [each.address for each in floating.values() if each.port in ids]
     own = [each for each in own if version_of(each) == version]
     hosts, uplink = await host_states(store), await find_host_uplink(store)
     for each in _fitting(published, asked) if asked.number or not own else ():
@@ -227,14 +230,14 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
     )
 
 
-async def _target(store: Store, project: str, name: str) -> Port | Service:
-    try:
-        return (await names.resolve(store, Port, project, name))[0]
-    except NotFound as no_port:
-        try:
-            return (await names.resolve(store, Service, project, name))[0]
-        except NotFound:
-            raise no_port from None
+async def _targets(store: Store, project: str, name: str) -> Sequence[Port | Service]:
+    """Return a service, or the ports that a name means: those with egress first."""
+    own, lookup = await of_project(store, project, name), PortLookup(store, project)
+    if own is not None and own.service is not None:
+        return [own.service]
+    ports = await lookup.ports(name)
+    egress = {id: await lookup.egress(port) for id, port in {each.network: each for each in ports}.items()}
+    return sorted(ports, key=lambda each: egress[each.network])
 
 
 def _fitting(published: Sequence[Publication], asked: Entrance) -> list[Publication]:

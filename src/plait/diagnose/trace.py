@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.connection import first_packet
+from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.path import Departure, Path, address_of
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
@@ -36,7 +37,6 @@ from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
-from plait.intent.lookup import names
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
 from plait.model.topology import span
@@ -55,14 +55,20 @@ async def trace(
     *,
     knowledge: AgentKnowledge = NOTHING,
 ) -> TraceVerdict:
-    """Send `probe` from port `source` to `target`: a port, a service, another name, an address.
+    """Send `probe` from a port or container to another, a service, another name or an address.
 
     Raises NotFound, Invalid, StoreError.
     """
-    sender = (await names.resolve(store, Port, project, source))[0]
-    records = QuestionRecords(store, knowledge)
-    await records.at([sender])
-    resolved = await records.resolved(project, sender, target)
+    ends = Ends(store, project, knowledge)
+    pairs = await ends.pairs(source, target)
+    verdicts = [await _between(await ends.records(each.sender), each, probe) for each in pairs]
+    reasons = ["" if each.is_well else each.reason or "its answer does not come back" for each in verdicts]
+    shown = min(verdicts, key=lambda each: not each.is_well)
+    return replace(shown, notes=(*shown.notes, *ends.notes(reasons)))
+
+
+async def _between(records: QuestionRecords, pair: Pair, probe: Probe) -> TraceVerdict:
+    sender, resolved = pair
     if resolved.port is not None:
         await records.at([resolved.port])
     has = resolved.service.ips if resolved.service is not None else ()
@@ -94,7 +100,7 @@ async def trace(
     tracing = _FromInside(records.stored, unready, sender, resolved, probe, is_ours_outside=is_ours)
     verdict = tracing.run()
     for feature in features.DIAGNOSIS:
-        tracing.note(*await feature.trace_notes(store, sender, resolved.port))
+        tracing.note(*await feature.trace_notes(records.store, sender, resolved.port))
     return verdict
 
 

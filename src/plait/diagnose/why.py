@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.connection import ConnectionCheck, Passage, first_packet
+from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
 from plait.diagnose.service import Served, ServiceCheck, backend_addresses
-from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version, outside_name
+from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
 from plait.diagnose.to_outside import Leaving
-from plait.intent.errors import IntentError, NotFound
-from plait.intent.lookup import names
+from plait.intent.errors import IntentError
 from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
 from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
@@ -121,19 +121,24 @@ async def why(
     *,
     knowledge: AgentKnowledge = NOTHING,
 ) -> WhyVerdict:
-    """Ask about `question` between port `source` and `target`: a port, a service, another name, an address.
+    """Ask about `question` from a port or container to another, a service, another name or an address.
 
     Raises NotFound, Invalid, NoAddress, StoreError.
     """
-    sender = (await names.resolve(store, Port, project, source))[0]
-    records = QuestionRecords(store, knowledge)
-    await records.at([sender])
-    try:
-        resolved = await records.resolved(project, sender, target)
-    except NotFound:
-        if (name := await outside_name(store, project, target)) is None:
-            raise
-        resolved = _outside_target(sender, name, question)
+    ends = Ends(store, project, knowledge)
+    pairs = await ends.pairs(
+        source,
+        target,
+        addresses=(question.from_address, question.to_address),
+        outside=lambda sender, name: _outside_target(sender, name, question),
+    )
+    answers = [await _between(await ends.records(each.sender), each, target, question) for each in pairs]
+    shown = min(answers, key=lambda each: not each.passes)
+    return replace(shown, notes=(*shown.notes, *ends.notes([each.reason for each in answers])))
+
+
+async def _between(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:
+    sender, resolved = pair
 
     async def ask() -> WhyVerdict:
         if resolved.service is not None:

@@ -69,6 +69,7 @@ class FloatingRow(TypedDict):
     network: str
     network_id: str
     port: str | None
+    container: str | None
     port_id: str | None
     inside: str | None
     mac: str
@@ -86,7 +87,8 @@ async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> 
         | {
             "network": networks[each.network],
             "network_id": each.network,
-            "port": None if each.port is None else ports.get(each.port, each.port),
+            "port": ports[each.port].name if each.port in ports else each.port,
+            "container": ports[each.port].container_name if each.port in ports else None,
             "port_id": each.port,
             "qos": qos_row(each.qos),
         }
@@ -112,6 +114,7 @@ class PublishedRow(TypedDict):
     number: str
     leads_to: str
     port: str | None
+    container: str | None
     service: str | None
     port_id: str | None
     service_id: str | None
@@ -124,7 +127,8 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
     networks = await names.network_names(
         intent.store, {each.network for each in publications}, project=intent.project
     )
-    called = await _ports(intent, [(each.port_network, each.port) for each in publications])
+    ports = await _ports(intent, [(each.port_network, each.port) for each in publications])
+    called = {id: port.name for id, port in ports.items()}
     held = (keys.floating(each.floating) for each in publications if each.floating is not None)
     addresses = {each.id: each.address for each in await read_objects(intent.store, FloatingAddress, held)}
     wanted = (keys.service(each.service) for each in publications if each.service is not None)
@@ -143,6 +147,7 @@ async def published_rows(intent: Intent, publications: Sequence[Publication]) ->
             "number": _number(each),
             "leads_to": f"{'port' if each.service is None else 'service'} {called.get(_target(each))}",
             "port": each.port and called.get(each.port),
+            "container": ports[each.port].container_name if each.port in ports else None,
             "service": each.service and called.get(each.service),
             "port_id": each.port,
             "service_id": each.service,
@@ -162,7 +167,7 @@ def _target(publication: Publication) -> str:
     return publication.port or publication.service or ""
 
 
-async def _ports(intent: Intent, ports: Iterable[tuple[str | None, str | None]]) -> dict[str, str]:
-    """Names of ports by id."""
+async def _ports(intent: Intent, ports: Iterable[tuple[str | None, str | None]]) -> dict[str, Port]:
+    """Return the ports by id."""
     wanted = {keys.port(network, port) for network, port in ports if network is not None and port is not None}
-    return {port.id: port.name for port in await read_objects(intent.store, Port, sorted(wanted))}
+    return {port.id: port for port in await read_objects(intent.store, Port, sorted(wanted))}

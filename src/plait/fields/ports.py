@@ -207,10 +207,15 @@ class PortFields:
 
 
 class PortRow(TypedDict):
-    """An endpoint's attachment to a network. `reason` explains a state that is not up."""
+    """An endpoint's attachment to a network. `reason` explains a state that is not up.
+
+    `workload`: PROJECT/SERVICE of Compose, the service of a swarm, or else the `container`.
+    """
 
     name: str
     title: str | None
+    container: str | None
+    workload: str | None
     id: str
     project: str
     network: str
@@ -242,8 +247,12 @@ class PortRow(TypedDict):
 
 
 class PortDetails(PortRow):
-    """A port with its uses. Only its own host has the counters `dropped` and `past_switch`."""
+    """A port with its uses. Only its own host has the counters `dropped` and `past_switch`.
 
+    `other_ports`: the ids of the further ports that the name means.
+    """
+
+    other_ports: list[str]
     floating: list[str]
     published: list[str]
     learned: list[str]
@@ -264,6 +273,7 @@ async def port_rows(store: Reader, ports: Sequence[Port], networks: Mapping[str,
         state = state_of(port, status, has_agent=port.host not in silent)
         return row_of(PortRow, PortFields, port) | {
             "network": networks.get(port.network, port.network),
+            "container": port.container_name,
             "network_id": port.network,
             "device": port.device if parent is None else parent.device,
             "parent": port.parent if parent is None else parent.name,

@@ -178,6 +178,7 @@ class BackendRow(TypedDict):
 
     port: str
     port_id: str | None
+    container: str | None
     addresses: list[str]
     serve: list[str] | None
     weight: int
@@ -225,6 +226,7 @@ def backend_row(state: "BackendState") -> BackendRow:
     return {
         "port": state.name,
         "port_id": backend.port,
+        "container": None if state.port is None else state.port.container_name,
         "addresses": list(backend.ips),
         "serve": own_ports(backend),
         "weight": backend.weight,

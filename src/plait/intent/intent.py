@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from plait.intent.cluster.hosts import Hosts
     from plait.intent.external.floating import FloatingAddresses
     from plait.intent.external.publishing import PublishedPorts
+    from plait.intent.lookup.containers import PortLookup
     from plait.intent.networks.networks import Networks
     from plait.intent.networks.qos import Limits
     from plait.intent.networks.subnets import Subnets
@@ -99,6 +100,13 @@ class Intent(FeatureIntents):
         for name, part in (vars(Intent) | vars(FeatureIntents)).items():
             if isinstance(part, cached_property):
                 getattr(self, name)
+
+    @property
+    def lookup(self) -> "PortLookup":
+        """A new resolver of the names of ports and containers."""
+        from plait.intent.lookup.containers import PortLookup
+
+        return PortLookup(self.store, self.project)
 
     @cached_property
     def hosts(self) -> "Hosts":

@@ -430,6 +430,10 @@ ANNEX_FLAGS = {"metadata": "has_metadata"}
 """The kinds of annexes, each with its flag in `Port`. `PortSpec` has a field with the kind's name."""
 
 
+_OF_CNI = re.compile(r"-[0-9a-f]{6}\Z")
+"""The suffix behind a container's name in the name of its port."""
+
+
 class Port(Titled, frozen=True, kw_only=True, gc=False):
     """The attachment of one endpoint to a network.
 
@@ -505,6 +509,24 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
                 f"bare-metal port {self.name!r} is on the physical network itself: "
                 "leave out its device, parent, multicast groups and unknown addresses"
             )
+
+    @property
+    def container_name(self) -> str | None:
+        """The name of its container in Docker or podman; None if it has none, or none yet.
+
+        That is its first alias, unless a load balancer has the name.
+        """
+        alias = self.aliases[0] if self.aliases else ""
+        if self.workload is None:
+            is_of_cni = self.namespace and not self.pod and _OF_CNI.sub("", self.name) == alias != self.name
+            return alias if is_of_cni else None
+        is_replica = "/" in self.workload or alias.startswith(f"{self.workload}.")
+        return (alias or self.name) if is_replica else self.workload
+
+    @property
+    def shown_name(self) -> str:
+        """The name by which users know its endpoint: its container's, or else its own."""
+        return self.container_name or self.name
 
     @property
     def why_closed(self) -> str:

@@ -97,8 +97,8 @@ def test_two_are_connected_and_disconnected_by_one_command(plait) -> None:
     assert plait.ok("connect", "web", "db").out == "web and db connected\n"
     assert plait.ok("disconnect", "p-1", "p-3").out == "p-1 and p-3 disconnected\n"
     assert plait.ok("connections", "-o", "json").json == [
-        {"one": "db", "other": "web", "state": "connected", "project": "default"},
-        {"one": "p-1", "other": "p-3", "state": "disconnected", "project": "default"},
+        {"one": "db", "other": "web", "state": "connected", "project": "default", "containers": []},
+        {"one": "p-1", "other": "p-3", "state": "disconnected", "project": "default", "containers": []},
     ]
     assert plait.ok("port", "show", "p-1", "-o", "json").json["groups"] == ["web"]
     rows = plait.ok("rule", "list", "web", "-o", "json").json

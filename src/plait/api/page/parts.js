@@ -29,7 +29,7 @@ export const Mark = ({ state }) => html`<i class="mark ${state}" role="img" aria
 export const State = ({ state }) => html`<span class="named"><i class="mark ${state}"></i>${state}</span>`;
 
 /** A link that selects an object; only its `name` if the object is not visible. */
-export function Link({ row, name = row?.name }) {
+export function Link({ row, name = row?.container ?? row?.name }) {
   if (!row) return html`<span>${name}</span>`;
   return html`<a class="named" href=${href(selection(row))} title=${row.title}>
     ${row.state && html`<${Mark} state=${row.state} />`}${name}

@@ -215,6 +215,8 @@ async def versioned(intent: Intent, precondition: Precondition) -> VersionedStor
 
 async def _found(intent: Intent, precondition: Precondition) -> Any:
     """Return the project's object, or an external network of another project by its id. Raises NotFound."""
+    if precondition.collection == "ports":
+        return (await intent.lookup.ports(precondition.ref))[0]
     try:
         return await getattr(intent, precondition.collection).get(precondition.ref)
     except NotFound:

@@ -104,6 +104,8 @@ def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
     return summaries.PortSummary(
         **identity(port),
         title=port.title or None,
+        container=port.container_name,
+        workload=port.workload,
         network=lens.name(keys.network(port.network), port.project),
         addresses=port.ips,
         mac=port.mac,

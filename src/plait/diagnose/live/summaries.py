@@ -132,6 +132,8 @@ class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
     """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run."""
 
     title: str | None
+    container: str | None
+    workload: str | None
     network: str
     addresses: tuple[str, ...]
     mac: str

@@ -10,7 +10,7 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
 from plait.intent.errors import counted
-from plait.intent.lookup import names
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
@@ -29,9 +29,12 @@ class Reachers(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
 
 
-async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> Reachers:
-    """Return who may reach the port `ref` of a project. Raises NotFound, Invalid, StoreError."""
-    port = (await names.resolve(store, Port, project, ref))[0]
+async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> list[Reachers]:
+    """Return who may reach each of the ports that `ref` means. Raises NotFound, Invalid, StoreError."""
+    return [await _reachers(store, each, only) for each in await PortLookup(store, project).ports(ref)]
+
+
+async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
     stored, senders = await _read(store, port)
     statuses = await port_statuses(store, list(stored.ports.values()))
     unready = {
@@ -43,7 +46,7 @@ async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> Reac
         return Reachers(port=port, stored=stored, reason=unready[port.id])
     check = ConnectionCheck(stored, unready)
     notes = []
-    if down := sum(each.id in unready and each.project == project for each in senders):
+    if down := sum(each.id in unready and each.project == port.project for each in senders):
         notes.append(f"{counted(down, 'port')} left out, because they are not up: see 'plait port list'")
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:

@@ -30,8 +30,9 @@ from plait.features.dns.resolver.held_queries import Ask
 from plait.features.dns.resolver.name_index import PLAIN_NAME
 from plait.features.dns.resolver.network_names import TASKS
 from plait.features.on_demand.inquiries import Inquiries
+from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
-from plait.model.entities import OtherNames
+from plait.model.entities import Network, OtherNames, Port
 from plait.model.lookups import LookupKind, Question
 from plait.model.policy import Action, Group, Rule
 from plait.model.services import Backend, Service
@@ -178,10 +179,38 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         return None
     record = lens.port(port)
     other_names = OtherNames.FORWARD if record is None else record.other_names
-    groups = [group for id in endpoint.groups if endpoint.policy and (group := lens.group(id)) is not None]
-    if endpoint.policy and len(groups) < len(endpoint.groups):
-        return None  # A security group that has not arrived may restrict DNS.
-    return Client(endpoint.network, lens.networks_beside(port), other_names, _restriction(lens, groups), port)
+    filters = {each.id: each.groups if each.security else () for each in _connecting_ports(lens, record)}
+    clients = []
+    for id, ids in (filters or {port: endpoint.groups if endpoint.policy else ()}).items():
+        groups = [group for each in ids if (group := lens.group(each)) is not None]
+        if len(groups) < len(ids):
+            return None  # A security group that has not arrived may restrict DNS.
+        restriction = _restriction(lens, groups)
+        clients.append(Client(endpoint.network, lens.networks_beside(port), other_names, restriction, id))
+    # Only the engine knows which of several has the default route, so a restricted one counts.
+    return min(clients, key=lambda each: each.restriction is None)
+
+
+def _connecting_ports(lens: Lens, asking: Port | None) -> list[Port]:
+    """Return the ports by which a container may connect to the outside; none if it is the asking port.
+
+    A network without egress has a route to the resolver, which wins over the container's default route.
+    """
+    if asking is None or not (beside := lens.ports_beside(asking.id)):
+        return []
+    networks = {each: network for each in (asking, *beside) if (network := lens.network(each.network))}
+    egress = {port: _egress(lens, network) for port, network in networks.items()}
+    best = min(egress.values(), default=Egress.INTERNAL)
+    if best is Egress.INTERNAL or egress.get(asking) in (None, Egress.BY_GATEWAY):
+        return []
+    # Docker prefers the network whose name sorts first.
+    found = (each for each in egress if egress[each] is best)
+    return sorted(found, key=lambda each: (each != asking, networks[each].name))
+
+
+def _egress(lens: Lens, network: Network) -> Egress:
+    routers = (lens.router(each.router) for each in lens.interfaces_on(network.id))
+    return egress_of(network, lens.subnets(network.id), filter(None, routers))
 
 
 def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:

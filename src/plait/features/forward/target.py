@@ -2,6 +2,7 @@
 
     NAME                      a port or service of the project, by its name or id
     NAME, NAME.NETWORK        otherwise its DNS name: a container's name, its Compose service, an alias
+    PROJECT/SERVICE           otherwise any name of containers (`model/containers.py`)
     port/NAME, service/NAME   only that kind
 
 An address is no target, so nothing but the project's own endpoints can be reached. Nor is a device or a
@@ -19,11 +20,13 @@ from plait.features.forward.records import FORWARDS
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, SoughtName, some
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.suggestions import with_suggestion
 from plait.intent.ports.port_status import read_statuses, state_of
 from plait.intent.services.service_state import read_state
 from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
+from plait.model.containers import container_key
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
@@ -76,8 +79,12 @@ async def _find(store: Store, project: str, text: str) -> Sequence[Port | Servic
             found.append(thing)
     if len(found) > 1:
         raise Ambiguous(f"{name!r} is a port and a service", f"write port/{name} or service/{name}")
-    if found := found or await _by_dns_name(store, project, name.lower().rstrip("."), kinds):
-        return found
+    found = found or await _by_dns_name(store, project, name.lower().rstrip("."), kinds)
+    lookup = PortLookup(store, project)
+    if len(found) == 1 and isinstance(found[0], Port):
+        return await lookup.widened(text, found[0])
+    if things := found or await lookup.of_containers(text):
+        return things
     missing = NotFound(
         f"there is no {' or '.join(kind.kind for kind in kinds)} {name!r} in project {project!r}",
         "'plait port list' and 'plait service list' show those that exist",
@@ -117,7 +124,7 @@ async def _in_network(store: Store, network: Network, name: str) -> list[Port | 
 
 def _identity(thing: Port | Service) -> object:
     """Return a value that the ports of one container share."""
-    return (thing.host, thing.namespace) if isinstance(thing, Port) and thing.namespace else thing.id
+    return container_key(thing) if isinstance(thing, Port) else thing.id
 
 
 def _tcp_port(service: Service, number: int) -> ServicePort:

@@ -45,7 +45,9 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Mirr
         raise click.UsageError("the mirror has no source: give --port or --network")
     if settings.keys().isdisjoint(("to", "collector")):
         raise click.UsageError("the mirror has no destination: give --to or --collector")
-    return await MIRRORS.named(context, await context.intent.mirrors.create(name, **settings))
+    return await MIRRORS.named(
+        context, await context.intent.mirrors.create(name, **await _with_port_ids(context, settings))
+    )
 
 
 @replaces_lists(MIRRORS.read)
@@ -56,7 +58,19 @@ async def set_(context: Context, mirror: str, settings: Settings) -> Result[Mirr
     """Change a mirror. A repeatable option replaces the whole list."""
     if not settings:
         raise click.UsageError("nothing to change: give --name or another option")
-    return await MIRRORS.named(context, await context.intent.mirrors.set(mirror, **settings))
+    return await MIRRORS.named(
+        context, await context.intent.mirrors.set(mirror, **await _with_port_ids(context, settings))
+    )
+
+
+async def _with_port_ids(context: Context, settings: Settings) -> Settings:
+    """Return the settings with all ports of the containers that they name as sources."""
+    lookup, found = context.intent.lookup, dict(settings)
+    if settings.get("ports"):
+        found["ports"] = tuple(each.id for each in await lookup.all_ports(settings["ports"]))
+    if settings.get("to"):
+        found["to"] = (await lookup.one(settings["to"])).id
+    return found
 
 
 MIRRORS.plain_list("List the project's mirrors.", LIST, "plait mirror list")

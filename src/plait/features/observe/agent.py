@@ -22,7 +22,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.apps.observing import counter
 from plait.features.dns.agent import Dns
 from plait.features.dns.hooks import NameHooks
-from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName
+from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName, ResolvedName
 from plait.features.observe.names import ResolvedNames
 from plait.features.observe.packets import EndpointIndex, TappedPacket, frame_of
 from plait.features.observe.watch import HostObservation
@@ -31,6 +31,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
 from plait.model.observation import LEASE_S, MIN_INTERVAL_S, OBSERVES, Observation, Stage
+from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, Observed
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
@@ -100,6 +101,8 @@ class Observations(Part):
                 watch.receive_refusal(event, time.time())
         elif self._engine.view.get(Port, event.port) is not None:
             self._names.add(event)
+            for each in Lens(self._engine.view).ports_beside(event.port):
+                self._names.add(ResolvedName(each.id, event.name, event.addresses))
 
     # -- questions
 

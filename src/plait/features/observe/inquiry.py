@@ -24,6 +24,7 @@ from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.errors import Ambiguous, IntentError, NotFound
 from plait.intent.errors import Full as NoRoom
 from plait.intent.lookup import names
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.policy.labels import labels
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
@@ -255,37 +256,43 @@ async def selector(store: Reader, project: str, texts: Iterable[str]) -> Selecto
 
     Raises NotFound, Ambiguous, Invalid.
     """
-    found = sorted({await _resolve(store, project, text.strip()) for text in texts})
+    found = sorted({each for text in texts for each in await _resolve(store, project, text.strip())})
     ports, groups, networks, prefixes = (
         tuple(value for each, value in found if each == kind) for kind in (*_KINDS, "prefix")
     )
     return Selector(ports=ports, groups=groups, networks=networks, prefixes=prefixes)
 
 
-async def _resolve(store: Reader, project: str, text: str) -> tuple[str, str]:
-    """Return the kind, and the id or prefix."""
+async def _resolve(store: Reader, project: str, text: str) -> list[tuple[str, str]]:
+    """Return the kind, and the id or prefix, of all that a text means."""
+    lookup = PortLookup(store, project)
     if stated := re.fullmatch(rf"({'|'.join(_KINDS)})[:/](.*)", text, re.I | re.ASCII):
         kind = stated[1].lower()
-        return kind, (await names.resolve(store, _KINDS[kind], project, stated[2].strip()))[0].id
+        return [(kind, (await names.resolve(store, _KINDS[kind], project, stated[2].strip()))[0].id)]
     if _LIKE_ADDRESS.fullmatch(text):
         address = spelling.address(text)
         _, slash, length = text.partition("/")
-        return "prefix", str(checks.prefix(f"{address}/{length}") if slash else ip_network(address))
+        return [("prefix", str(checks.prefix(f"{address}/{length}") if slash else ip_network(address)))]
     found: dict[str, str] = {}
     for kind in _KINDS:
         with suppress(NotFound, Invalid):
             found[kind] = (await names.resolve(store, _KINDS[kind], project, text))[0].id
+    if found.keys() <= {Port.kind}:
+        with suppress(NotFound, Invalid):
+            return [(Port.kind, each.id) for each in await lookup.ports(text)]
     if not found:
         way_out = "name one that 'plait port list', 'group list' or 'network list' shows, or an address"
         raise NotFound(f"project {project!r} has no port, security group or network {text!r}", way_out)
     if len(found) > 1:
-        choices = " or ".join(f"{kind}:{text}" for kind in found)
+        is_container = bool(await lookup.of_containers(text))
+        kinds = ("container" if kind == Port.kind and is_container else kind for kind in found)
+        choices = " or ".join(f"{kind}:{text}" for kind in kinds)
         raise Ambiguous(f"{text!r} is a {' and a '.join(found)}", f"write {choices}")
-    return found.popitem()
+    return [found.popitem()]
 
 
 class NameCache:
-    """`ports` and `groups`: names by id. Each is read once, so it outlasts its port or group.
+    """`ports`, their `containers` and `groups`: names by id. Each is read once, so it outlasts its object.
 
     Ports of other projects have no name. The provisional name of a new container is read again.
     """
@@ -294,6 +301,7 @@ class NameCache:
         self._store = store
         self._project = project
         self.ports: dict[str, str | None] = {}
+        self.containers: dict[str, str | None] = {}
         self.groups: dict[str, str] = {}
         self._provisional_since: dict[str | None, float] = {}
 
@@ -308,6 +316,7 @@ class NameCache:
         self.groups |= await labels(self._store, groups - self.groups.keys())
         if len(self.ports) > _REMEMBERED:
             self.ports.clear()
+            self.containers.clear()
             self._provisional_since.clear()
         ports = {end.port for each in samples for end in (each.source, each.destination) if end.port}
         ports = {id for id in ports if id not in self.ports or id in self._provisional_since}
@@ -316,6 +325,6 @@ class NameCache:
         since = {id: self._provisional_since.pop(id, monotonic()) for id in ports}
         self.ports |= dict.fromkeys(ports - self.ports.keys())
         for port in (each for each in records if each.project == self._project):
-            self.ports[port.id] = port.name
+            self.ports[port.id], self.containers[port.id] = port.name, port.container_name
             if not has_lasting_name(port):
                 self._provisional_since[port.id] = since[port.id]

@@ -22,6 +22,7 @@ class EndRow(TypedDict):
     """
 
     name: str | None
+    container: str | None
     address: str
     port: int | None
     domain: str | None
@@ -158,7 +159,13 @@ def _silent_rows(silent: Mapping[str, str]) -> list[SilentHostRow]:
 
 def _end_row(end: End, names: "NameCache") -> EndRow:
     name = names.ports.get(end.port or "")
-    return {"name": name, "address": end.address, "port": end.number, "domain": end.domain}
+    return {
+        "name": name,
+        "container": names.containers.get(end.port or ""),
+        "address": end.address,
+        "port": end.number,
+        "domain": end.domain,
+    }
 
 
 def _count_row(host: str, cause: Cause, packets: int, names: "NameCache") -> CountRow:
@@ -202,12 +209,12 @@ def flow_line(row: FlowRow) -> str:
     forged = f", sent as {row['source']['address']}" if row["reason"] == Reason.PORT_SECURITY else ""
     many = f" ({row['packets']} packets)" if row["packets"] > 1 else ""
     source, destination = row["source"], row["destination"]
-    target = _end(destination, destination["name"] or destination["domain"])
+    target = _end(destination, _name(destination) or destination["domain"])
     if row["reason"] == Reason.NAME_REFUSED:
         target = f"DNS query for {destination['domain']}"
     elif destination["domain"] is not None:
         target += f" ({destination['address']})"
-    ends = f"{_end(source, source['name'])} -> {target}"
+    ends = f"{_end(source, _name(source))} -> {target}"
     return (
         f"{time}  {row['host']}  {row['verdict']:<5}  {row['protocol']} {ends}  {row['text']}{forged}{many}"
     )
@@ -270,11 +277,11 @@ def _way(steps: Sequence[LiveStepRow]) -> Iterator[tuple[str, str]]:
 def _step(step: LiveStepRow) -> str:
     match step["reason"]:
         case Reason.RECEIVED:
-            return f"received from {step['from_host'] or step['source']['name'] or step['source']['address']}"
+            return f"received from {step['from_host'] or _name(step['source']) or step['source']['address']}"
         case Reason.TUNNELLED | Reason.SENT_DIRECTLY:
             return f"{step['text']} to {step['to_host']}"
         case Reason.DELIVERED:
-            return f"delivered to {step['destination']['name'] or step['destination']['address']}"
+            return f"delivered to {_name(step['destination']) or step['destination']['address']}"
         case Reason.LEFT | Reason.ANSWERED:
             return step["text"]
     return f"{'dropped' if step['verdict'] == Verdict.DROP else 'allowed'}: {step['text']}"
@@ -282,6 +289,10 @@ def _step(step: LiveStepRow) -> str:
 
 def _packet(row: FlowRow) -> str:
     return f"{row['protocol']} {_end(row['source'])} -> {_end(row['destination'])}"
+
+
+def _name(end: EndRow) -> str | None:
+    return end.get("container") or end["name"]
 
 
 def _end(end: EndRow, name: str | None = None) -> str:

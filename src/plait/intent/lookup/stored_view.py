@@ -160,13 +160,15 @@ class Stored:
         return str(getattr(self._objects[kind].get(id), "name", id))
 
     def title_of(self, kind: str, id: str) -> str:
-        """Return the title of a group, network or port as text behind its name; "" if it has none."""
+        """Return the text behind the name of a group, network or port: its title, and a port's container."""
         things: dict[str, Mapping[str, Titled]] = {
             "group": self.groups,
             "network": self.networks,
             "station": self.ports,
         }
         thing = things.get(kind, {}).get(id)
+        if isinstance(thing, Port) and thing.shown_name != thing.name:
+            return f"{thing.title_aside} of {thing.shown_name}"
         return "" if thing is None else thing.title_aside
 
     def ips_of(self, port: Port) -> tuple[str, ...]:

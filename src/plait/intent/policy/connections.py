@@ -3,22 +3,26 @@
 A connection is a rule at each end that lets the other end in, and, where an end lets nothing out by default,
 one that lets it out to there. A cut is a rule at top priority in both directions at both ends. These rules
 have ids that follow from the pair, so that a pair is read and written by their keys alone, in one
-transaction. A port takes part by a group of its own (`intent/ports/own_groups.py`).
+transaction. A port takes part by a group of its own (`intent/ports/own_groups.py`). A container takes part
+by each of its ports, with a transaction for each pair.
 """
 
 from collections.abc import Container, Mapping
 from enum import StrEnum
+from itertools import product
 
 import msgspec
 
 from plait import former_names
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import NotFound, SoughtName
+from plait.intent.lookup.containers import PortLookup, is_container_ref
 from plait.intent.objects import InProject
 from plait.intent.policy.labels import labels
 from plait.intent.ports import own_groups
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.containers import container_key, names_container
 from plait.model.entities import Port
 from plait.model.policy import MAX_PRIORITY, Action, Direction, Group, Rule
 from plait.store import keys
@@ -118,6 +122,34 @@ class Connections(InProject):
         self, one: str, other: str, policy: PairPolicy | None, egress: Container[str] | None = None
     ) -> tuple[str, str]:
         """Set the pair policy, None to remove it, and return the names of both ends."""
+        lookup = PortLookup(self.store, self.project)
+        near, far = [await self._ports_of_container(lookup, ref) for ref in (one, other)]
+        pairs = list(product(near or [one], far or [other]))
+        if near and far and not (pairs := [(a, b) for a, b in pairs if near[a] != far[b]]):
+            raise Invalid(f"{one} and {other} are the same container: name another")
+        for pair in pairs:
+            leaving = egress and [end for end, ref in zip(pair, (one, other), strict=True) if ref in egress]
+            called = await self._set_pair(*pair, policy, leaving)
+        return one if near else called[0], other if far else called[1]
+
+    async def _ports_of_container(self, lookup: PortLookup, ref: str) -> dict[str, object]:
+        """Return the container of each port, by its reference; none if `ref` names no container."""
+        if ref.startswith((GROUP, PORT)):
+            return {}
+        try:
+            port = (await self._end(ref)).port
+            ports = await lookup.of_containers(ref) if port and names_container(ref, port) else []
+        except NotFound:
+            ports = await lookup.of_containers(ref)
+        except Invalid:
+            if not is_container_ref(ref):
+                raise
+            ports = await lookup.ports(ref)
+        return {PORT + each.id: container_key(each) for each in ports}
+
+    async def _set_pair(
+        self, one: str, other: str, policy: PairPolicy | None, egress: Container[str] | None
+    ) -> tuple[str, str]:
         ids_as_names = False
 
         async def make(failed: Failed) -> Plan[tuple[str, str]]:
@@ -175,7 +207,8 @@ class Connections(InProject):
         group = None if ref.startswith(PORT) else await self._group(ref.removeprefix(GROUP))
         port = None if ref.startswith(GROUP) else await self._port(ref.removeprefix(PORT))
         if group is not None and port is not None:
-            raise Invalid(f"{ref!r} is a group and a port: write {GROUP}{ref} or {PORT}{ref}")
+            kind = "container" if port.port and names_container(ref, port.port) else "port"
+            raise Invalid(f"{ref!r} is a group and a {kind}: write {GROUP}{ref} or {kind}:{ref}")
         if (end := group or port) is not None:
             return end
         raise NotFound(

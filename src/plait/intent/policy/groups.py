@@ -25,6 +25,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import InUse, NotFound, some
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject, NamedObjects
 from plait.intent.policy.isolation import MEMBERS_RULE, isolated_among, members_rule
@@ -242,7 +243,7 @@ class Members(InProject):
     """The members of the groups of one project."""
 
     async def add(self, group: str, ports: Sequence[str]) -> list[Port]:
-        """Put ports (names or ids) into a group; those that are in it already stay as they are.
+        """Put ports or containers into a group; those that are in it already stay as they are.
 
         Every name is looked up before the first change; forty ports go in one commit. Raises NotFound,
         Invalid.
@@ -269,8 +270,7 @@ class Members(InProject):
 
     async def _change(self, ref: str, refs: Sequence[str], *, is_member: bool) -> list[Port]:
         group, _ = await self._resolve(Group, ref)
-        found = await names.resolve_all(self.store, Port, self.project, refs)
-        ports = list({port.id: port for port, _ in found}.values())
+        ports = await PortLookup(self.store, self.project).all_ports(refs)
         for port in ports:
             check_policy(_changed(port, group.id, is_member))
         done: dict[str, Port] = {}

@@ -17,7 +17,8 @@ from plait.intent.lookup.names import Named, record_key
 from plait.intent.networks.qos import QosChange
 from plait.model import checks, host_uplink, spelling
 from plait.model.codec import decode
-from plait.model.entities import Entity, Network, PortAnnex
+from plait.model.containers import ContainerIndex
+from plait.model.entities import Entity, Network, Port, PortAnnex
 from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Item, Put, Reader, Write
@@ -346,7 +347,9 @@ def owners_of_ports(objects: Iterable[ManifestObject]) -> dict[ObjectKey, Object
 class ObjectIndex:
     """Objects of a project by kind and owner, for those that refer to them."""
 
-    def __init__(self, objects: Iterable[ManifestObject]) -> None:
+    def __init__(self, objects: Iterable[ManifestObject], ports: Iterable[Port] = ()) -> None:
+        self.running = ContainerIndex(ports)
+        """The containers among the stored `ports`."""
         self.stated: set[ObjectKey] = set()
         """The objects that files describe."""
         self.own_ports: dict[ObjectKey, Any] = {}

@@ -290,7 +290,9 @@ class ConnectionObject(ManifestObject):
     kind, section = "connection", "connections"
     is_whole = True
 
-    connect: tuple[str, ...] = option((), "Two groups or ports to connect: NAME, group:NAME or port:NAME.")
+    connect: tuple[str, ...] = option(
+        (), "Two groups, running containers or ports to connect: NAME, or like group:NAME."
+    )
     disconnect: tuple[str, ...] = option((), "Two groups or ports to disconnect.")
     egress: tuple[str, ...] | None = option(
         None, "The connected ends that get an egress rule [those that deny egress by default]."
@@ -328,16 +330,18 @@ class ConnectionObject(ManifestObject):
     def identified(self, world: ObjectIndex) -> Iterable[Self]:
         if sorted((len(self.connect), len(self.disconnect))) != [0, 2]:
             raise Invalid("a connection has two ends: write 'connect: [A, B]' or 'disconnect: [A, B]'")
-        connect, disconnect, egress = (
-            tuple(sorted(_end(ref, world) for ref in refs))
-            for refs in (self.connect, self.disconnect, self.egress or ())
-        )
-        if not set(egress) <= set(connect):
+        near, far = (_ends(ref, world) for ref in self.ends)
+        egress = {end for ref in self.egress or () for end in _ends(ref, world)}
+        if not egress <= ({*near, *far} if self.connect else set()):
             raise Invalid("egress names a group or port that is not connected here: leave it out")
-        if disconnect:
-            return (replace(self, disconnect=disconnect, egress=None),)
-        leaving = _silent(connect, world) if self.egress is None else tuple(dict.fromkeys(egress))
-        return (replace(self, connect=connect, egress=leaving),)
+        pairs = sorted({tuple(sorted(each)) for each in product(near, far)})
+        pairs = [each for each in pairs if each[0] != each[1]] or pairs
+        if self.disconnect:
+            return [replace(self, disconnect=each, egress=None) for each in pairs]
+        leaving = set(_silent((*near, *far), world)) if self.egress is None else egress
+        return [
+            replace(self, connect=each, egress=tuple(sorted(leaving.intersection(each)))) for each in pairs
+        ]
 
     def shortened(self, world: ObjectIndex) -> Self:
         return replace(self, egress=None) if self.egress == _silent(self.connect, world) else self
@@ -358,16 +362,21 @@ def _key(end: str) -> ObjectKey:
     return ObjectKey(kind, name)
 
 
-def _end(ref: str, world: ObjectIndex) -> str:
-    """Return group:NAME or port:NAME. Raises Invalid."""
+def _ends(ref: str, world: ObjectIndex) -> list[str]:
+    """Return group:NAME, or port:NAME for each port that `ref` means. Raises Invalid."""
     meant = [ref] if ref.startswith((GROUP, PORT)) else [GROUP + ref, PORT + ref]
     found = [end for end in meant if _key(end) in world]
+    found = [end for end in found if _key(end) in world.stated] or found
+    of_containers = [PORT + each.name for each in world.running.ports(ref)]
+    is_container = PORT + ref in of_containers
+    if len(found) > 1:
+        kind = "container" if is_container else "port"
+        raise Invalid(f"{ref!r} is a group and a {kind}: write {GROUP}{ref} or {kind}:{ref}")
+    if not found or (is_container and found == [PORT + ref]):
+        found = of_containers
     if not found:
         raise Invalid(f"there is no group and no port {ref!r}: describe it, or correct the name")
-    found = [end for end in found if _key(end) in world.stated] or found
-    if len(found) > 1:
-        raise Invalid(f"{ref!r} is a group and a port: write {' or '.join(found)}")
-    return found[0]
+    return found
 
 
 def _silent(ends: Iterable[str], world: ObjectIndex) -> tuple[str, ...]:

@@ -24,6 +24,7 @@ from plait.manifest.kinds.policy import GroupObject
 from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
 from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model.checks import Invalid
+from plait.model.entities import Port
 
 MAX_OBJECTS = 100_000
 UNLISTED = "the files do not list it; --prune deletes it, and so does --prune-lists"
@@ -57,7 +58,7 @@ def desired(
     statements: Sequence[Statement | BlankKey], project: StoredProject, *, prune: Prune
 ) -> DesiredState:
     """Return the desired objects of the project. Raises Misstated."""
-    world = ObjectIndex(project.objects.values())
+    world = ObjectIndex(project.objects.values(), project.entities.own(Port))
     stated: dict[ObjectKey, Statement] = {}
     in_lists: set[ObjectKey] = set()
     kept_fields: dict[ObjectKey, Sequence[str]] = {}

@@ -18,6 +18,7 @@ from plait.manifest.plan.verdicts import Party, ProjectJudge, Ruling, packets_of
 from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model import checks, domains
 from plait.model.checks import Invalid
+from plait.model.containers import container_key
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
@@ -130,16 +131,12 @@ def _inside(judge: ProjectJudge, end: ExpectedEnd) -> Iterator[Party]:
         members = judge.endpoints(each for each in judge.ports.values() if group.id in each.groups)
         members += (judge.stand_in(each) for each in group.containers if not judge.containers[each])
         yield from members or [judge.stand_in(name, [name])]
-    if kind in ("", "container") and name in judge.containers:
-        yield from judge.endpoints(judge.containers[name]) or [judge.stand_in(name)]
+    if kind in ("", "container"):
+        running = judge.endpoints(judge.running.ports(name))
+        yield from running or ([judge.stand_in(name)] if name in judge.containers else [])
     if kind in ("", "port") and (port := judge.ports.get(name)) is not None:
-        is_container = kind == "" and port.workload is not None and port.namespace is not None
-        beside = (
-            each
-            for each in judge.ports.values()
-            if (each.host, each.namespace) == (port.host, port.namespace)
-        )
-        yield from judge.endpoints(beside if is_container else [port])
+        beside = (each for each in judge.ports.values() if container_key(each) == container_key(port))
+        yield from judge.endpoints(beside if kind == "" and port.workload is not None else [port])
 
 
 def _backends(judge: ProjectJudge, service: Service, end: ExpectedEnd) -> Iterator[_Target]:

@@ -16,6 +16,7 @@ from plait.intent.lookup.stored_view import Stored
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Packets, Traffic, TrafficEnd, paths_between
 from plait.model import checks, domains
+from plait.model.containers import ContainerIndex, by_container
 from plait.model.entities import Port
 from plait.model.external import is_unique_local
 from plait.model.policy import AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
@@ -95,6 +96,11 @@ class ProjectJudge:
         return {each.name: each for each in self.entities.own(Port)}
 
     @cached_property
+    def running(self) -> ContainerIndex:
+        """The containers that have ports."""
+        return ContainerIndex(self.ports.values())
+
+    @cached_property
     def containers(self) -> dict[str, list[Port]]:
         """The ports of each workload that runs or that a group names."""
         found: dict[str, list[Port]] = {name: [] for each in self.groups.values() for name in each.containers}
@@ -114,11 +120,8 @@ class ProjectJudge:
 
     def endpoints(self, ports: Iterable[Port]) -> list[Party]:
         """Return the endpoints that have these ports; of those that are treated alike, only the first."""
-        together = defaultdict(list)
-        for port in sorted(ports, key=lambda each: each.name):
-            together[port.host, port.namespace or port.id].append(port)
         parties: dict[object, Party] = {}
-        for own in together.values():
+        for own in by_container(sorted(ports, key=lambda each: each.name)):
             places = [place for port in own for place in self._places.get(port.name, ())]
             parties.setdefault(
                 tuple(each.end for each in places), Party(own[0].workload or own[0].name, places)

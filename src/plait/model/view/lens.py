@@ -156,14 +156,19 @@ class Lens:
         self.reads.add(Key("ofport", str(ofport)))
         return self._view.port_at(ofport)
 
-    def networks_beside(self, id: str) -> tuple[str, ...]:
-        """Return the other networks of the container that has a port of this host, sorted."""
+    def ports_beside(self, id: str) -> tuple[Port, ...]:
+        """Return the other ports of the container that has a port of this host, sorted by id."""
         port = self.port(id)
         if port is None or port.namespace is None:
             return ()
-        beside = self.members("ports of namespace", port.namespace).values()
-        networks = {each.network for each in beside if isinstance(each, Port)}
-        return tuple(sorted(networks - {port.network}))
+        return tuple(
+            each for each in self._sorted(Port, Key("ports of namespace", port.namespace)) if each.id != id
+        )
+
+    def networks_beside(self, id: str) -> tuple[str, ...]:
+        """Return the other networks of that container, sorted."""
+        port, networks = self.port(id), {each.network for each in self.ports_beside(id)}
+        return () if port is None else tuple(sorted(networks - {port.network}))
 
     def subnets(self, network: str) -> tuple[Subnet, ...]:
         """The subnets of a network, sorted by id."""

@@ -160,7 +160,7 @@ async def _ways(context: Context, host: str | None, port: str | None, network: s
         )
     intent = context.intent
     ports = {each.id: each for each in await intent.ports.list(network=network)}
-    wanted = ports.keys() if port is None else {(await intent.ports.get(port)).id}
+    wanted = ports.keys() if port is None else {each.id for each in await intent.lookup.ports(port)}
     ways: list[FastRow] = answer["ways"]
     names = {id: each.name for id, each in ports.items()}
     return [
@@ -217,7 +217,7 @@ async def _filter(
         return lambda row: True
     owners: set[tuple[str, str]] = set()
     if port is not None:
-        owners.add(("station", (await intent.ports.get(port)).id))
+        owners |= {("station", each.id) for each in await intent.lookup.ports(port)}
     if network is not None:
         id = (await intent.networks.get(network)).id
         owners.add(("network", id))

@@ -64,7 +64,8 @@ async def trace(
 ) -> Result[TraceAnswer]:
     """Show the path of a packet and of its reply, and where and why one would be dropped.
 
-    FROM is a port; TO is a port, a service, an address, or a DNS name as FROM's endpoint would resolve it.
+    FROM is a port, a container, or PROJECT/SERVICE of Compose. TO may also be a service, an address, or a
+    DNS name as FROM's endpoint would resolve it.
     Without --live nothing is sent: the flows are computed from the store. If an agent runs here, the answer
     includes endpoints in racks. If FROM is on this host, it also shows which gateway host is used, and
     whether the switch agrees. Exit code 0: it would be delivered, and its reply would come back. 4: one of

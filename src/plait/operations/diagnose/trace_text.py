@@ -33,6 +33,8 @@ TraceAnswer = TypedDict(
         "way_out": str | None,
         "from": str | None,
         "to": str | None,
+        "from_container": str | None,
+        "to_container": str | None,
         "service": str | None,
         "address": str | None,
         "notes": list[str],
@@ -87,11 +89,11 @@ def _word(verdict: "TraceVerdict") -> tuple[str, str]:
 def _ends(verdict: "TraceVerdict") -> str:
     target = verdict.address if verdict.service is None else verdict.service.name
     if verdict.target is not None:
-        target = f"{verdict.target.name}{verdict.target.title_aside}"
+        target = f"{verdict.target.shown_name}{verdict.target.title_aside}"
     if verdict.source is None:
         whose = "" if target == verdict.address else f" ({target})"
         return f"{verdict.client} to {verdict.address}{whose}"
-    return f"{verdict.source.name}{verdict.source.title_aside} to {target}"
+    return f"{verdict.source.shown_name}{verdict.source.title_aside} to {target}"
 
 
 def _without_tables(verdict: "TraceVerdict") -> str:
@@ -279,6 +281,8 @@ def verdict_json(verdict: "TraceVerdict", agrees: bool | None) -> TraceAnswer:
         "way_out": verdict.way_out or None,
         "from": verdict.client if verdict.source is None else verdict.source.name,
         "to": None if verdict.target is None else verdict.target.name,
+        "from_container": None if verdict.source is None else verdict.source.container_name,
+        "to_container": None if verdict.target is None else verdict.target.container_name,
         "service": None if verdict.service is None else verdict.service.name,
         "address": verdict.address or None,
         "notes": list(verdict.notes),

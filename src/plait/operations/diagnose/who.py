@@ -1,6 +1,6 @@
 """`plait who`: who may reach a port, and by which rule? Of other projects it shows only addresses."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TypedDict
 
 import click
@@ -19,6 +19,9 @@ from plait.operations.results import Block, Columns, Result, Row, Table
 
 INSIDE = Columns(
     ("from", "address", "network", "traffic", "rule"), wide=("host", "to_address"), spare=("network",)
+)
+INSIDE_OF_SEVERAL = Columns(
+    ("from", "address", "network", "to_address", "traffic", "rule"), wide=("host",), spare=("address",)
 )
 OUTSIDE = Columns(("clients", "to_address", "traffic", "rule"), if_any=("without",))
 
@@ -40,6 +43,7 @@ class SourceRow(TypedDict):
     """A sender, by one pair of addresses. A port of another project has only these."""
 
     name: str | None
+    container: str | None
     id: str | None
     network: str | None
     host: str | None
@@ -58,11 +62,23 @@ class ClientsRow(TypedDict):
     allowed: list[AllowedRow]
 
 
+class ReachedRow(TypedDict):
+    """One of the ports in question. `reason`: why no sender can reach it, whatever the rules are."""
+
+    name: str
+    container: str | None
+    id: str
+    network: str
+    addresses: list[str]
+    reason: str | None
+
+
 class WhoAnswer(TypedDict):
-    """All senders that may reach a port. `reason`: why none can, whatever the rules are."""
+    """All senders that may reach any of `ports`; `port` is the first. `reason`: why none can at all."""
 
     port: str
     port_id: str
+    ports: list[ReachedRow]
     reason: str | None
     notes: list[str]
     sources: list[SourceRow]
@@ -84,11 +100,11 @@ class WhoAnswer(TypedDict):
 async def who(
     context: Context, target: str, number: int | None, protocol: KnownProtocol | None
 ) -> Result[WhoAnswer]:
-    """Who may reach a port, and by which rule?
+    """Who may reach a port or a container, and by which rule?
 
     The command lists the ports and the external clients for which 'plait why' finds that a connection passes:
     the rules of both ends allow it, and there is a route in both directions. Ports of other projects appear
-    as addresses.
+    as addresses. A container's name, or PROJECT/SERVICE of Compose, means all its ports.
     """
     usual = None if number is None else Protocol.TCP
     only = TrafficFilter(usual if protocol is None else protocol.protocol, number)
@@ -98,21 +114,26 @@ async def who(
         )
     answer = _answer(await ask(context.store, context.project, target, only))
     senders = dict.fromkeys([*_senders(answer), *(each["clients"] for each in answer["outside"])])
-    return Result(answer, _text(answer), named=[{"name": each} for each in senders])
+    return Result(answer, _text(answer, target), named=[{"name": each} for each in senders])
 
 
 # -- for programs
 
 
-def _answer(found: Reachers) -> WhoAnswer:
-    rows = [_source_row(found, each) for each in found.sources]
+def _answer(of_ports: Sequence[Reachers]) -> WhoAnswer:
+    first, rows = of_ports[0], [_source_row(found, each) for found in of_ports for each in found.sources]
     # Names of other projects must not even decide the order.
-    rows.sort(key=lambda row: (row["name"] is None, row["name"] or "", span(row["address"])))
+    rows.sort(
+        key=lambda row: (row["name"] is None, row["container"] or row["name"] or "", span(row["address"]))
+    )
+    reason = first.reason if all(each.reason for each in of_ports) else None
+    notes = (note for each in of_ports for note in (each.reason, *each.notes) if note and note != reason)
     return {
-        "port": found.port.name,
-        "port_id": found.port.id,
-        "reason": found.reason or None,
-        "notes": list(found.notes),
+        "port": first.port.name,
+        "port_id": first.port.id,
+        "ports": [_reached_row(each) for each in of_ports],
+        "reason": reason,
+        "notes": list(dict.fromkeys(notes)),
         "sources": rows,
         "outside": [
             {
@@ -122,8 +143,21 @@ def _answer(found: Reachers) -> WhoAnswer:
                 "all_hosts": each.is_at_all_hosts,
                 "allowed": [_allowed_row(found.stored, one) for one in each.allowed],
             }
+            for found in of_ports
             for each in found.outside
         ],
+    }
+
+
+def _reached_row(found: Reachers) -> ReachedRow:
+    port = found.port
+    return {
+        "name": port.name,
+        "container": port.container_name,
+        "id": port.id,
+        "network": found.stored.name_of("network", port.network),
+        "addresses": list(port.ips),
+        "reason": found.reason or None,
     }
 
 
@@ -131,6 +165,7 @@ def _source_row(found: Reachers, source: AllowedSender) -> SourceRow:
     port, is_own = source.port, source.port.project == found.port.project
     return {
         "name": port.name if is_own else None,
+        "container": port.container_name if is_own else None,
         "id": port.id if is_own else None,
         "network": found.stored.name_of("network", port.network) if is_own else None,
         "host": port.host if is_own else None,
@@ -155,16 +190,16 @@ def _allowed_row(stored: Stored, allowed: Allowed) -> AllowedRow:
 # -- for people
 
 
-def _text(answer: WhoAnswer) -> Iterator[Block]:
+def _text(answer: WhoAnswer, target: str) -> Iterator[Block]:
     count = len(set(_senders(answer)))
     some = [counted(count, "sender")] if count else []
     some += ["clients outside"] if answer["outside"] else []
-    yield f"{' and '.join(some) or 'nobody'} may reach {answer['port']}"
+    yield f"{' and '.join(some) or 'nobody'} may reach {_called(answer['ports'], target)}"
     if answer["reason"]:
         yield f"  because {answer['reason']}"
     yield from (f"  note: {note}" for note in answer["notes"])
     inside = [
-        {**each, "from": each["name"] or "(other project)", **line}
+        {**each, "from": each["container"] or each["name"] or "(other project)", **line}
         for each in answer["sources"]
         for line in _by_rule(each["allowed"])
     ]
@@ -173,12 +208,20 @@ def _text(answer: WhoAnswer) -> Iterator[Block]:
         for each in answer["outside"]
         for line in _by_rule(each["allowed"])
     ]
-    yield Table(inside, INSIDE, "inside")
+    yield Table(inside, INSIDE if len(answer["ports"]) == 1 else INSIDE_OF_SEVERAL, "inside")
     yield Table(outside, OUTSIDE, "outside")
 
 
+def _called(ports: Sequence[ReachedRow], target: str) -> str:
+    """One port of a container is named with its network, because the container may be open in another."""
+    first = ports[0]
+    if len(ports) > 1 or target == first["container"]:
+        return target
+    return f"{first['container']} in network {first['network']}" if first["container"] else first["name"]
+
+
 def _senders(answer: WhoAnswer) -> list[str]:
-    return [each["name"] or each["address"] for each in answer["sources"]]
+    return [each["container"] or each["name"] or each["address"] for each in answer["sources"]]
 
 
 def _by_rule(allowed: list[AllowedRow]) -> Iterator[Row]:

@@ -35,6 +35,8 @@ WhyAnswer = TypedDict(
         "way_out": str | None,
         "from": str | None,
         "to": str | None,
+        "from_container": str | None,
+        "to_container": str | None,
         "from_address": str | None,
         "to_address": str | None,
         "domain": str | None,
@@ -83,7 +85,8 @@ async def why(
 ) -> Result[WhyAnswer]:
     """Would a connection pass, and which rule decides?
 
-    FROM is a port; TO is a port, a service, an address, or a DNS name as FROM's endpoint would resolve it.
+    FROM is a port, a container, or PROJECT/SERVICE of Compose. TO may also be a service, an address, or a
+    DNS name as FROM's endpoint would resolve it.
     The answer comes from the store: security groups and their rules, routers, services, NAT and published
     ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
     host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
@@ -167,8 +170,8 @@ def _lines(answer: "WhyVerdict") -> Iterator[str | Headline]:
 def _what(answer: "WhyVerdict") -> str:
     if answer.source is None:
         return _from_outside(answer)
-    source = f"{answer.source.name}{answer.source.title_aside}"
-    target = None if answer.target is None else f"{answer.target.name}{answer.target.title_aside}"
+    source = f"{answer.source.shown_name}{answer.source.title_aside}"
+    target = None if answer.target is None else f"{answer.target.shown_name}{answer.target.title_aside}"
     if answer.served is not None:
         target = answer.served.state.service.name
     attempt = answer.attempt
@@ -198,6 +201,8 @@ def _as_json(answer: "WhyVerdict") -> WhyAnswer:
         "way_out": answer.way_out or None,
         "from": None if answer.source is None else answer.source.name,
         "to": None if answer.target is None else answer.target.name,
+        "from_container": None if answer.source is None else answer.source.container_name,
+        "to_container": None if answer.target is None else answer.target.container_name,
         "from_address": None if attempt is None else attempt.source,
         "to_address": None if attempt is None else attempt.target,
         "domain": None if attempt is None else attempt.domain,

@@ -7,6 +7,8 @@ connections from outside.
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from plait.model.containers import CONTAINER, PORT
+
 if TYPE_CHECKING:
     from plait.diagnose.connection import Arrival, Passage
     from plait.diagnose.from_outside import Entering
@@ -21,7 +23,8 @@ SHOWN_WHOLE = 3
 
 def passage_lines(stored: "Stored", passage: "Passage") -> Iterator[str]:
     """Yield a passage as lines of text."""
-    yield f"  out of {passage.sender.name}{passage.sender.title_aside}: {_judgement(stored, passage.outward)}"
+    sender = passage.sender
+    yield f"  out of {sender.shown_name}{sender.title_aside}: {_judgement(stored, passage.outward)}"
     yield from _passed_over(stored, passage.outward)
     yield f"  way: {_way(passage)}"
     for arrival in passage.arrivals:
@@ -30,7 +33,8 @@ def passage_lines(stored: "Stored", passage: "Passage") -> Iterator[str]:
 
 def arrival_lines(stored: "Stored", arrival: "Arrival") -> Iterator[str]:
     """Describe the rule that decides at the receiving port."""
-    yield f"  into {arrival.port.name}{arrival.port.title_aside}: {_judgement(stored, arrival.judgement)}"
+    port = arrival.port
+    yield f"  into {port.shown_name}{port.title_aside}: {_judgement(stored, arrival.judgement)}"
     yield from _passed_over(stored, arrival.judgement)
 
 
@@ -113,6 +117,7 @@ def judgement_json(stored: "Stored", judgement: "Judgement") -> dict[str, Any]:
     group = rule.group if rule is not None else default.id if default is not None else None
     return {
         "port": judgement.port.name,
+        "container": judgement.port.container_name,
         "direction": str(judgement.direction),
         "allowed": judgement.is_allowed,
         "filtered": judgement.port.security and bool(judgement.port.groups),
@@ -221,7 +226,7 @@ def _onward(entering: "Entering") -> str:
     if attempt is None:
         return ""
     to = attempt.target if not attempt.protocol.has_ports else _at(attempt.target, attempt.number)
-    whose = "" if entering.port is None else f" of port {entering.port.name}"
+    whose = "" if entering.port is None else f" of port {entering.port.shown_name}"
     return f" -> {to}{whose}"
 
 
@@ -291,4 +296,8 @@ def ends(text: str) -> Sequence[str]:
         address, _, rest = text[1:].partition("]")
         return address, rest.removeprefix(":")
     address, colon, number = text.rpartition(":")
-    return (address, number) if colon and ":" not in address else (text, "")
+    return (
+        (address, number)
+        if colon and ":" not in address.removeprefix(PORT).removeprefix(CONTAINER)
+        else (text, "")
+    )

@@ -26,7 +26,9 @@ from plait.operations.results import Columns, Result, deleted, named, tabulated
 
 FLOATING_LIST = ListOf(
     FloatingRow,
-    Columns(("address", "network", "port", "inside", "name", "id"), wide=("mac", "qos")),
+    Columns(
+        ("address", "network", "port", "inside", "name", "id"), if_any=("container",), wide=("mac", "qos")
+    ),
     filters={"network": ("network", "network_id"), "address": ("address", "inside"), "mac": ("mac",)},
 )
 
@@ -48,6 +50,7 @@ PUBLISHED_LIST = ListOf(
     PublishedRow,
     Columns(
         ("published", "network", "host", "address", "leads_to", "target_port", "inside", "name", "id"),
+        if_any=("container",),
         spare=("id", "name", "inside"),
     ),
     filters={"network": ("network", "network_id"), "address": ("address", "inside")},
@@ -65,6 +68,10 @@ async def create(context: Context, name: str | None, settings: Settings) -> Resu
     if "inside" in settings and "port" not in settings:
         raise click.UsageError("--inside belongs to a --port: name it too")
     version = 6 if settings.pop("v6") else None
+    if "port" in settings:
+        settings["port"] = (
+            await context.intent.lookup.facing_outside(settings["port"], [settings.get("inside")])
+        ).id
     made = await context.intent.floating.create(name=name, version=version, **settings)
     return await FLOATING.named(context, made)
 
@@ -75,7 +82,10 @@ async def create(context: Context, name: str | None, settings: Settings) -> Resu
 @click.option("--inside", metavar="ADDRESS", help=INSIDE_HELP)
 async def assign(context: Context, floating: str, port: str, inside: str | None) -> Result[FloatingRow]:
     """Assign a floating IP to PORT, for inbound and outbound traffic."""
-    return await FLOATING.named(context, await context.intent.floating.assign(floating, port, inside=inside))
+    found = await context.intent.lookup.facing_outside(port, [inside])
+    return await FLOATING.named(
+        context, await context.intent.floating.assign(floating, found.id, inside=inside)
+    )
 
 
 @floating.operation("release", "plait floating release 203.0.113.20")
@@ -159,7 +169,7 @@ async def publish(
     made = await intent.published.publish_all(
         [replace(each, name=name, listen=listen_addresses(listens)) for each in numbers],
         network=external,
-        port=target[0] if service is None else None,
+        port=(await intent.lookup.facing_outside(target[0], inside)).id if service is None else None,
         service=service,
         host=host,
         inside=inside,

@@ -6,7 +6,8 @@ import click
 
 from plait.fields.policy import GroupFields, GroupRow, RuleRow, group_rows, rule_rows
 from plait.intent.errors import some
-from plait.intent.lookup import listing
+from plait.intent.lookup import listing, names
+from plait.model.entities import Port
 from plait.model.policy import Group
 from plait.operations import batch
 from plait.operations.lists import ListOf
@@ -22,9 +23,10 @@ LIST = ListOf(
 
 
 class GroupDetails(GroupRow):
-    """A security group with the names of its ports, and its rules."""
+    """A security group with the names of its ports and of their containers, and its rules."""
 
     members: list[str]
+    member_containers: list[str]
     rules: list[RuleRow]
 
 
@@ -43,6 +45,7 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Grou
     """
     created = await context.intent.groups.create(name, **settings)
     await context.intent.members.follow(created)
+    await _warn_of_replicas(context, created)
     return await GROUPS.named(context, created)
 
 
@@ -55,15 +58,18 @@ async def show(context: Context, group: str, counters: bool) -> Result[GroupDeta
     intent = context.intent
     found = await intent.groups.get(group)
     members = sorted((await intent.groups.members(found.id)).values())
+    ports = (await names.find_all(intent.store, Port, intent.project, members)).values()
+    containers = sorted({each.container_name for each in ports if each.container_name})
+    whose = f"; {some('container', containers, shown=20)}" if containers else ""
     rules, columns = await rule_rows(intent, await intent.rules.list(found.id)), RULE_COLUMNS
     if counters:
         rules, columns = await counted(context, rules), with_counters(columns)
     row = await GROUPS.row(intent, found)
     text: list[Block] = [
-        Details({**row, "members": some("port", members, shown=20)}),
+        Details({**row, "members": some("port", members, shown=20) + whose}),
         Table(rules, columns, "rules"),
     ]
-    return Result({**row, "members": members, "rules": rules}, text)
+    return Result({**row, "members": members, "member_containers": containers, "rules": rules}, text)
 
 
 @replaces_lists(GROUPS.read)
@@ -80,9 +86,19 @@ async def set_(context: Context, group: str, settings: Settings) -> Result[Group
     changed = await groups.set(group, **settings)
     if before is not None:
         await context.intent.members.follow(changed, formerly=before.containers)
+        await _warn_of_replicas(context, changed)
     if isolated is False:
         await groups.set_isolated(changed.id, isolated=False)
     return await GROUPS.named(context, changed)
+
+
+async def _warn_of_replicas(context: Context, group: Group) -> None:
+    """Warn of names that match nothing, because groups know a service's containers only by that service."""
+    lookup = context.intent.lookup
+    for name in group.containers:
+        workloads = {each.workload for each in await lookup.of_containers(name) if each.workload}
+        if workloads and name not in workloads:
+            context.remark(f"warning: --container {name} adds no port: name its service, {min(workloads)}")
 
 
 GROUPS.plain_list("List the project's security groups.", LIST, "plait group list", read=listing.groups)
@@ -107,7 +123,7 @@ _PORTS = batch.MemberNouns(
 async def add(
     context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
 ) -> Result[batch.Counts]:
-    """Add ports to a security group, effective at once."""
+    """Add ports to a security group, effective at once. A container's name means all its ports."""
     from plait.operations.project.ports import warn_of_lost_groups
 
     added = await context.intent.members.add(group, _PORTS.named(ports, lines))

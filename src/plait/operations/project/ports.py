@@ -29,19 +29,21 @@ from plait.operations.operation import (
     wait_options,
 )
 from plait.operations.project.counters import counts_text, drops_text, port_counters
-from plait.operations.results import Columns, Details, Result, detailed, named
+from plait.operations.results import Columns, Details, Result, Table, detailed, named
 
 NUMBER = "{n}"
 _SHARED_FLAGS = (
     "title multicast port-security unknown-addresses bare-metal enabled parent vlan group address-pair"
     " hostname alias"
 )
+_OF_CONTAINERS = ("enabled", "groups", "security")
+"""The settings that apply to all ports of a container."""
 LIST = ListOf(
     PortRow,
     Columns(
         ("name", "network", "addresses", "mac", "host", "device", "state", "id"),
-        if_any=("reason",),
-        wide=("groups", "mtu", "port_security", "enabled", "aliases"),
+        if_any=("container", "reason"),
+        wide=("groups", "mtu", "port_security", "enabled", "aliases", "workload"),
         spare=("id", "device", "mac"),
     ),
     filters={"state": ("state",), "address": ("addresses",), "mac": ("mac",)},
@@ -59,7 +61,11 @@ async def _rows(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
     return await port_rows(intent.store, ports, await listing.network_names(intent.store, ports))
 
 
-port = Operations("port", "Manage the network ports of containers and VMs.", "PORT is a name or an id.")
+port = Operations(
+    "port",
+    "Manage the network ports of containers and VMs.",
+    "PORT is a port's name or id, a container's name, or PROJECT/SERVICE of Compose.",
+)
 PORTS = Collection(port, Port, lambda intent: intent.ports, _rows, PortRow)
 
 
@@ -161,12 +167,13 @@ async def show(context: Context, port: str) -> Result[PortDetails]:
     PORT may also be the port's IP address.
     """
     intent = context.intent
-    found = await _by_name_or_address(intent, port)
+    found, *others = await _by_name_or_address(intent, port)
     uses = await uses_of(intent.store, found.id)
     learned = await intent.ports.learned(found)
     drops, past = await port_counters(context, found.id)
     row: PortDetails = {
         **await PORTS.row(intent, found),
+        "other_ports": [each.id for each in others],
         "floating": [each.address for each in uses.floating],
         "published": [f"{each.public_number}/{each.protocol}" for each in uses.publications],
         "learned": list(learned),
@@ -175,13 +182,15 @@ async def show(context: Context, port: str) -> Result[PortDetails]:
         "past_switch": past,
     }
     in_words = {"dropped": drops and drops_text(drops), "past_switch": past and counts_text(past)}
-    return Result(row, [Details({**row, **in_words})])
+    shown = {field: value for field, value in {**row, **in_words}.items() if field != "other_ports"}
+    beside = await _rows(intent, others) if others else []
+    return Result(row, [Details(shown), Table(beside, LIST.columns, "other ports")])
 
 
-async def _by_name_or_address(intent: Intent, ref: str) -> Port:
+async def _by_name_or_address(intent: Intent, ref: str) -> list[Port]:
     """Raises NotFound, Ambiguous, Invalid."""
     try:
-        return await intent.ports.get(ref)
+        return await intent.lookup.ports(ref)
     except (NotFound, Invalid) as error:
         try:
             wanted = str(ip_address(ref))
@@ -195,7 +204,7 @@ async def _by_name_or_address(intent: Intent, ref: str) -> Port:
         )
     if len(found) > 1:
         raise Ambiguous(f"{some('port', [each.name for each in found])} have {wanted}", "name one of them")
-    return found[0]
+    return found
 
 
 async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str]:
@@ -216,20 +225,38 @@ async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str
 async def set_(
     context: Context, port: str, *, settings: Settings, wait: bool, timeout_s: float
 ) -> Result[PortRow]:
-    """Change a port, or move it to another host. A repeatable option replaces the whole list."""
-    changed = await context.intent.ports.set(port, **settings)
-    warn_of_lost_groups(context, [changed], settings.get("groups", ()))
-    if wait:
-        context.activity = f"waiting until {changed.name} is up"
-        await context.intent.ports.wait_up(changed, timeout_s=timeout_s)
-    return await PORTS.named(context, changed)
+    """Change a port, or move it to another host. A repeatable option replaces the whole list.
+
+    --enabled, --disabled, security groups and port security apply to all ports of a container.
+    """
+    intent, lookup = context.intent, context.intent.lookup
+    shared = {name: value for name, value in settings.items() if name in _OF_CONTAINERS}
+    ports = await lookup.ports(port) if shared else []
+    first = ports[0] if shared and shared == settings else await lookup.one(port)
+    changed = [await intent.ports.set(first.id, **settings)]
+    changed += [await intent.ports.set(each.id, **shared) for each in ports if each.id != first.id]
+    warn_of_lost_groups(context, changed, settings.get("groups", ()))
+    for each in changed if wait else ():
+        context.activity = f"waiting until {each.name} is up"
+        await intent.ports.wait_up(each, timeout_s=timeout_s)
+    return (await PORTS.named(context, changed[0])).followed_by(*(each.name for each in changed[1:]))
 
 
 @port.operation("delete", "plait port delete web-1 web-2")
 @PORTS.arguments
 async def delete(context: Context, refs: tuple[str, ...]) -> Result[list[PortRow]]:
-    """Delete ports and free their addresses."""
-    found = await PORTS.find(context.intent, refs)
+    """Delete ports and free their addresses.
+
+    A port's name means only that port here, as 'plait port list -q' prints it. container:NAME means all.
+    """
+    lookup, doomed, meant = context.intent.lookup, dict[str, Port](), dict[str, Port]()
+    for ref in dict.fromkeys(refs):
+        ports = await lookup.ports(ref)
+        meant |= {each.id: each for each in ports}
+        doomed |= {each.id: each for each in (ports[:1] if ports[0].name == ref else ports)}
+    for name in sorted({each.shown_name for id, each in meant.items() if id not in doomed}):
+        context.remark(f"warning: {name} has more ports: 'plait port delete container:{name}' deletes them")
+    found = list(doomed.values())
     rows = await _rows(context.intent, found)
     await context.intent.ports.delete_all(found)
     return PORTS.deleted(rows)
@@ -250,7 +277,8 @@ async def add_address(
     """Add an address to a port: ADDRESS, or a free one from --subnet."""
     if (address is None) == (subnet is None):
         raise click.UsageError("name either an ADDRESS or a --subnet")
-    after = await context.intent.secondary_addresses.add(port, address=address, subnet=subnet)
+    found = await context.intent.lookup.one(port)
+    after = await context.intent.secondary_addresses.add(found.id, address=address, subnet=subnet)
     return Result(PortAddresses(name=after.name, id=after.id, addresses=list(after.ips)), [after.ips[-1]])
 
 
@@ -259,7 +287,8 @@ async def add_address(
 @click.argument("address")
 async def remove_address(context: Context, port: str, address: str) -> Result[PortAddresses]:
     """Remove an address from a port."""
-    after = await context.intent.secondary_addresses.remove(port, address)
+    found = await context.intent.lookup.one(port)
+    after = await context.intent.secondary_addresses.remove(found.id, address)
     return detailed(PortAddresses(name=after.name, id=after.id, addresses=list(after.ips)))
 
 

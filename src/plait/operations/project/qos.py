@@ -77,7 +77,7 @@ async def set_(
         egress=UNSET if egress is None else spelling.rate(egress),
         dscp=UNSET if dscp is None else spelling.dscp(dscp),
     )
-    return detailed(_row(await context.intent.limits.set(QosTarget(kind), name, change)))
+    return await _change(context, kind, name, change)
 
 
 @qos.operation("unset", "plait qos unset port web-1 --egress")
@@ -91,11 +91,11 @@ async def unset(
 ) -> Result[LimitsRow]:
     """Remove rate limits and the DSCP mark: all of them, or only those that the options name."""
     if not (ingress or egress or dscp):
-        return detailed(_row(await context.intent.limits.unset(QosTarget(kind), name)))
+        ingress = egress = dscp = True
     change = QosChange(
         ingress=None if ingress else UNSET, egress=None if egress else UNSET, dscp=None if dscp else UNSET
     )
-    return detailed(_row(await context.intent.limits.set(QosTarget(kind), name, change)))
+    return await _change(context, kind, name, change)
 
 
 @qos.operation("show", "plait qos show port web-1 --counters")
@@ -109,7 +109,7 @@ async def unset(
 )
 async def show(context: Context, kind: str, name: str, counters: bool) -> Result[LimitsRow]:
     """Show the rate limits of a port, a network or a floating IP."""
-    thing = await context.intent.limits.get(QosTarget(kind), name)
+    thing = await context.intent.limits.get(QosTarget(kind), (await _refs(context, kind, name))[0])
     if not counters:
         return detailed(_row(thing))
     metered = [thing]
@@ -117,6 +117,17 @@ async def show(context: Context, kind: str, name: str, counters: bool) -> Result
         metered = [port for port in await context.intent.ports.list(network=thing.id) if port.qos is None]
     row: LimitsRow = {**_row(thing), **await _counters(context, metered)}
     return detailed(row)
+
+
+async def _refs(context: Context, kind: str, name: str) -> list[str]:
+    """Return the objects that a name means: each port of a container has limits of its own."""
+    return [each.id for each in await context.intent.lookup.ports(name)] if kind == QosTarget.PORT else [name]
+
+
+async def _change(context: Context, kind: str, name: str, change: QosChange) -> Result[LimitsRow]:
+    limits = context.intent.limits
+    changed = [await limits.set(QosTarget(kind), each, change) for each in await _refs(context, kind, name)]
+    return detailed(_row(changed[0]))
 
 
 def _row(thing: Limited) -> LimitsRow:

@@ -3,17 +3,19 @@
 from collections.abc import Sequence
 from functools import partial
 from operator import itemgetter
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 import click
 
 from plait.fields.policy import RuleRow, rule_rows
 from plait.intent import Intent
+from plait.intent.lookup.names import find_all
 from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import domains, spelling
+from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
@@ -228,17 +230,18 @@ def _order_of_evaluation(row: RuleRow) -> tuple[str, str, int, str, str]:
 
 
 class ConnectionRow(TypedDict):
-    """Two groups or ports that were connected or disconnected."""
+    """Two groups or ports that were connected or disconnected. Lists name the ports' `containers`."""
 
     one: str
     other: str
+    containers: NotRequired[list[str]]
     state: str
     project: str
 
 
 CONNECTION_LIST = ListOf(
     ConnectionRow,
-    Columns(("one", "other", "state")),
+    Columns(("one", "other", "state"), if_any=("containers",)),
     filters={"state": ("state",)},
     states=tuple(STATES.values()),
     key=("one", "other"),
@@ -254,7 +257,7 @@ def _ends(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[s
 @click.argument("one", metavar="A", shell_complete=_ends)
 @click.argument("other", metavar="B", shell_complete=_ends)
 async def connect(context: Context, one: str, other: str) -> Result[ConnectionRow]:
-    """Allow traffic between two security groups or ports, effective at once.
+    """Allow traffic between two security groups, containers or ports, effective at once.
 
     If a group and a port have the same name, write group:NAME or port:NAME.
     """
@@ -270,7 +273,7 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
     help="Remove what 'connect' and 'disconnect' set between them, and deny nothing.",
 )
 async def disconnect(context: Context, one: str, other: str, forget: bool) -> Result[ConnectionRow]:
-    """Deny traffic between two security groups or ports, and cut their open connections.
+    """Deny traffic between two security groups, containers or ports, and cut their open connections.
 
     This removes what 'connect' allowed. If 'connect' had allowed nothing, or if one side accepts everything
     by default, a rule above all others denies the traffic until you connect them.
@@ -288,7 +291,14 @@ async def connections(listed: Listing) -> Result[list[ConnectionRow]]:
     """List which security groups and ports were connected or disconnected."""
 
     async def rows(intent: Intent, pairs: Sequence[Connection]) -> list[ConnectionRow]:
-        return [_row(intent, each) for each in pairs]
+        ends = sorted({name for each in pairs for name in (each.one, each.other)})
+        ports = await find_all(intent.store, Port, intent.project, ends)
+        called = {name: port.container_name for name, port in ports.items() if port.container_name}
+        return [
+            _row(intent, each)
+            | {"containers": [called[end] for end in (each.one, each.other) if end in called]}
+            for each in pairs
+        ]
 
     listed.order = itemgetter("one", "other")
     return await listed.run(lambda intent: intent.connections.list(), lambda walk: walk.connections(), rows)

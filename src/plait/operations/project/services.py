@@ -1,6 +1,7 @@
 """`plait service` and `plait backend`: load-balanced services, and their backends."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TypedDict
 
@@ -18,8 +19,13 @@ from plait.fields.services import (
     service_row,
 )
 from plait.intent import Intent
+from plait.intent.errors import NotFound
 from plait.intent.lookup import listing
+from plait.intent.services.backend_spec import parse_key
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
+from plait.model.checks import Invalid
+from plait.model.containers import by_container
+from plait.model.entities import Port
 from plait.model.services import Backend, Service
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -36,10 +42,14 @@ LIST = ListOf(
     filters={"address": ("addresses",), "mac": ("mac",)},
 )
 BACKEND_COLUMNS = Columns(
-    ("port", "addresses", "weight", "draining", "health", "said_by", "reason"), spare=("said_by",)
+    ("port", "addresses", "weight", "draining", "health", "said_by", "reason"),
+    if_any=("container",),
+    spare=("said_by",),
 )
 _WITH_PORTS = Columns(
-    ("port", "addresses", "serve", "weight", "draining", "health", "said_by", "reason"), spare=("said_by",)
+    ("port", "addresses", "serve", "weight", "draining", "health", "said_by", "reason"),
+    if_any=("container",),
+    spare=("said_by",),
 )
 _OF_CHECK = ("port", "interval_ms", "timeout_ms", "rise", "fall")
 
@@ -178,7 +188,7 @@ async def add(
 ) -> Result[list[ChangedBackend]]:
     """Add ports or addresses to a service as backends, so that they receive new connections."""
     add_one = partial(context.intent.backends.add, weight=weight, ports=tuple(map(parse_port, serve)) or None)
-    return await _each(add_one, service, ports, "added")
+    return await _each(context, add_one, service, ports, "added")
 
 
 @backend.operation("set", "plait backend set shop web-1 --weight 3")
@@ -195,14 +205,13 @@ async def set_backend(
         raise click.UsageError("--serve and --serve-all exclude each other")
     if weight is None and not serve and not serve_all:
         raise click.UsageError("nothing to change: give --weight, --serve or --serve-all")
-    changed = await context.intent.backends.set(
-        service,
-        port,
+    change = partial(
+        context.intent.backends.set,
         weight=UNSET if weight is None else weight,
         ports=None if serve_all else tuple(map(parse_port, serve)) or UNSET,
     )
-    row = _changed_backend(port, changed)
-    return Result(row, [f"backend {port} of service {service} changed"], "port")
+    changed = await _each(context, change, service, [port], "changed")
+    return Result(changed.value[0], changed.text, "port")
 
 
 @backend.operation("drain", "plait backend drain shop web-1")
@@ -210,7 +219,9 @@ async def set_backend(
 @ports_argument
 async def drain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Stop sending new connections to backends. Their open connections continue."""
-    return await _each(partial(context.intent.backends.drain, draining=True), service, ports, "drained")
+    return await _each(
+        context, partial(context.intent.backends.drain, draining=True), service, ports, "drained"
+    )
 
 
 @backend.operation("undrain", "plait backend undrain shop web-1")
@@ -218,7 +229,9 @@ async def drain(context: Context, service: str, ports: tuple[str, ...]) -> Resul
 @ports_argument
 async def undrain(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Send new connections to drained backends again."""
-    return await _each(partial(context.intent.backends.drain, draining=False), service, ports, "undrained")
+    return await _each(
+        context, partial(context.intent.backends.drain, draining=False), service, ports, "undrained"
+    )
 
 
 @backend.operation("remove", "plait backend remove shop web-1")
@@ -226,15 +239,45 @@ async def undrain(context: Context, service: str, ports: tuple[str, ...]) -> Res
 @ports_argument
 async def remove(context: Context, service: str, ports: tuple[str, ...]) -> Result[list[ChangedBackend]]:
     """Remove backends from a service. To let their open connections finish, drain them first."""
-    return await _each(context.intent.backends.remove, service, ports, "removed")
+    return await _each(context, context.intent.backends.remove, service, ports, "removed")
 
 
 async def _each(
-    change: Callable[[str, str], Awaitable[Backend]], service: str, ports: Sequence[str], done: str
+    context: Context,
+    change: Callable[[str, str], Awaitable[Backend]],
+    service: str,
+    ports: Sequence[str],
+    done: str,
 ) -> Result[list[ChangedBackend]]:
     """Change the backend of each port; `done` is the verb for the text."""
-    rows = [_changed_backend(port, await change(service, port)) for port in dict.fromkeys(ports)]
+    meant = await _backends_meant(context.intent, service, ports)
+    rows = [_changed_backend(port, await change(service, port)) for port in meant]
     return Result(rows, (f"backend {row['port']} of service {service} {done}" for row in rows), "port")
+
+
+async def _backends_meant(intent: Intent, service: str, refs: Sequence[str]) -> list[str]:
+    """Replace the names of containers by one port of each: a backend, or else one that the service reaches.
+
+    A backend's own name, as 'plait service show' prints it, means only that backend.
+    """
+    lookup, found = intent.lookup, []
+    for ref in refs:
+        ports: list[Port] = []
+        with suppress(NotFound, Invalid):  # The change itself reports that.
+            ports = [] if parse_key(ref)[0] else await lookup.ports(ref)
+        if len(ports) < 2:
+            found.append(ports[0].name if ports and ports[0].container_name and ref != ports[0].id else ref)
+            continue
+        state = await intent.services.state(service)
+        serving, of = {each.backend.port for each in state.backends}, state.service
+        if ports[0].name == ref and ports[0].id in serving:
+            ports = ports[:1]
+        rank = {
+            each: (each.id in serving, each.network == of.network, await intent.backends.reaches(of, each))
+            for each in ports
+        }
+        found += [max(own, key=rank.__getitem__).name for own in by_container(ports)]
+    return list(dict.fromkeys(found))
 
 
 def _changed_backend(port: str, backend: Backend) -> ChangedBackend:

@@ -3,12 +3,13 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
-from plait.model.policy import Protocol
+from plait.model.policy import Group, Protocol
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
 from plait.model.view.records import Attachment, Change
 
@@ -205,3 +206,18 @@ def test_a_name_stands_for_the_lasting_address_that_a_guest_made(fed: Feed) -> N
     assert ips(temporary) == ("10.0.0.3", of_mac)
     assert ips(link) == ("10.0.0.3", of_mac)
     assert ips(link, lasting, temporary) == ("10.0.0.3", lasting)
+
+
+@pytest.mark.parametrize("is_internal", [True, False])
+def test_lookups_count_for_the_port_by_which_a_container_connects(fed: Feed, is_internal: bool) -> None:
+    asking = replace(fed.engine.view.get(Port, "p"), namespace="/run/netns/c")
+    fed.change(Port, "p", asking)
+    fed.change(Network, "n", Network(id="n", name="blue", vni=5, is_internal=is_internal))
+    fed.change(Network, "m", Network(id="m", name="front", vni=6))
+    fed.change(Port, "q", replace(asking, id="q", name="q", network="m", addresses=(), groups=("g",)))
+    key = EntryKey("client", "7")
+    assert key not in fed.entries, "the group has not arrived"
+    fed.change(Group, "g", Group(id="g", name="g", restrict_dns=True))
+    assert (fed.entries[key].port, fed.entries[key].restriction.group) == ("q", "g")
+    fed.change(Port, "q", None)
+    assert (fed.entries[key].port, fed.entries[key].restriction) == ("p", None)

@@ -133,3 +133,10 @@ async def test_devices_and_proxies_are_no_targets_even_as_backends(
     for name in ("p", port.id, "alias", "s"):
         with pytest.raises(IntentError, match=says):
             await resolve(own.store, project, name, 80, caller="ana")
+
+
+async def test_a_container_is_reached_by_any_of_its_ports_that_is_up(intent: Intent) -> None:
+    for port in ("unplugged", "app-b"):
+        await intent.ports.set(port, workload="shop/app", aliases=("unplugged",), namespace="two")
+    for name in ("unplugged", "shop/app"):
+        assert await chosen(intent, name) == {("app-b", 80)}

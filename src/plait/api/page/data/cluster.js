@@ -7,6 +7,14 @@ const SELECTABLE = ["port", "service", "network", "host", "router", "group"];
 export const compare = new Intl.Collator("en", { numeric: true }).compare;
 export const bySeverity = (one, other) => WORST_FIRST.indexOf(one.state) - WORST_FIRST.indexOf(other.state);
 export const keyOf = (row) => `${row.kind}:${row.id}`;
+/** Return the name by which users know an object: a port goes by its container. */
+export const shownName = (row) => row.container ?? row.name;
+/** Return one port for each container, and all other ports. */
+export const unitsOf = (ports) => [
+  ...Map.groupBy(ports, (port) => (port.container ? `${port.host} ${port.container}` : port.id)).values(),
+].map((own) => own.toSorted(bySeverity)[0]);
+/** Return the name that means all ports of a port's container in requests; nothing for other ports. */
+export const containerRef = ({ container, host }) => container && `container:${container}${host ? `@${host}` : ""}`;
 
 const qualified = (project, name) => (project && !name.includes("/") ? `${project}/${name}` : name);
 
@@ -19,7 +27,9 @@ export class Cluster {
     this.project = project;
     this.projects = [...new Set(rows.map((row) => row.project))].filter(Boolean).sort(compare);
     this.isMixed = !project && this.projects.length > 1;
-    const own = rows.filter((row) => this.covers(row)).sort((one, other) => compare(one.name, other.name));
+    const own = rows
+      .filter((row) => this.covers(row))
+      .sort((one, other) => compare(shownName(one), shownName(other)));
     this.#kinds = Map.groupBy(own, (row) => row.kind);
     this.#complete(verdict?.problems ?? []);
   }
@@ -56,6 +66,12 @@ export class Cluster {
     return this.#index(kind, field).get(qualified(owner.project, owner.name)) ?? [];
   }
 
+  /** Return the other ports of a port's container. */
+  beside({ id, project, container, host }) {
+    const namesakes = container ? this.of({ project, name: container }, "port", "container") : [];
+    return namesakes.filter((each) => each.host === host && each.id !== id);
+  }
+
   /** Return the object with this `keyOf`, if it can be selected. */
   selectable(key) {
     const [kind] = key.split(":");
@@ -68,9 +84,9 @@ export class Cluster {
     return found.find((row) => row.name === q || row.addresses?.includes(q) || row.outside?.includes(q)) ?? found[0];
   }
 
-  /** Return a name that is unique on the screen. */
+  /** Return an object's name on the screen, with its project if several are shown. */
   label(row) {
-    return this.isMixed ? qualified(row.project, row.name) : row.name;
+    return this.isMixed ? qualified(row.project, shownName(row)) : shownName(row);
   }
 
   #index(kind, field) {

@@ -35,7 +35,7 @@ function testsOf(text = "", has) {
   });
 }
 
-const endText = (box, end) => [box.name, end.name, end.domain, end.address].join(" ").toLowerCase();
+const endText = (box, end) => [box.name, end.name, end.container, end.domain, end.address].join(" ").toLowerCase();
 const isDecider = ({ host, text }, word) => host === word || text.toLowerCase().includes(word);
 
 function isService(entry, word) {

@@ -22,7 +22,9 @@ export function requestOf(cluster, { from, to, port, protocol }) {
 
 function fromInside(cluster, sender, from, to) {
   if (!sender) throw new Error(`there is no endpoint '${from}': choose one from the list, or an external address`);
-  const receiver = cluster.named("port", to, sender.project) ?? cluster.named("service", to, sender.project);
+  const named = (kind) => cluster.named(kind, to, sender.project);
+  const containers = containersOf(cluster, to).filter((each) => each.project === sender.project || each.name !== to);
+  const receiver = named("port") ?? named("service") ?? containers[0];
   // The command knows endpoints of another project only by their addresses.
   const target = receiver?.project === sender.project ? receiver.name : receiver?.addresses[0];
   const ends = { from: sender.name, to: target ?? to };
@@ -42,15 +44,25 @@ function fromOutside(cluster, client, to) {
 function endpoint(cluster, text) {
   const spellings = (port) => [port.name, `${port.project}/${port.name}`, ...port.addresses];
   const found = cluster.all("port").filter((port) => spellings(port).includes(text));
+  if (!found.length) found.push(...containersOf(cluster, text));
   if (found.length < 2) return found[0];
   const choices = found.slice(0, 3).map((port) => cluster.label(port));
   throw new Error(`several endpoints are '${text}': write ${choices.join(" or ")}`);
 }
 
+/** Return a port of each project that has a container or a service of Compose like this, under that name. */
+function containersOf(cluster, text) {
+  const found = cluster.all("port").flatMap((port) => {
+    const name = [port.container, port.workload].find((each) => each && [each, `${port.project}/${each}`].includes(text));
+    return name ? [[port.project, { ...port, name }]] : [];
+  });
+  return [...new Map(found).values()];
+}
+
 /** Return the fields of the form that ask about an observed flow; null if no such question exists. */
 export function questionOf(cluster, project, { source, destination, protocol, reason }) {
   if (protocol === "arp" || !(source.name || destination.name)) return null;
-  const label = ({ name, address, domain }) => (name ? cluster.label({ project, name }) : (domain ?? address));
+  const label = (end) => (end.name ? cluster.label({ ...end, project }) : (end.domain ?? end.address));
   // Two names would ask about IPv4.
   const to = source.name && destination.name && source.address.includes(":") ? destination.address : label(destination);
   if (reason === "name_refused") return { from: label(source), to, port: 443 };

@@ -81,6 +81,6 @@ export function serviceOf({ protocol, destination, reason }) {
 }
 
 /** Return the name of a flow's end: that of its endpoint, its DNS name, or its address. */
-export const nameOf = (end) => end.name ?? end.domain ?? end.address;
+export const nameOf = (end) => end.container ?? end.name ?? end.domain ?? end.address;
 
 export const isDropped = (entry) => entry.verdict === "drop" && !entry.allowedAt;

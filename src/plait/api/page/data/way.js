@@ -4,13 +4,15 @@
 export function waysOf(answer) {
   const { there, back, from_outside: entering } = answer;
   const service = answer.service ?? entering?.service;
-  const source = answer.from ? end("from", answer.from, answer.from_address) : end("from outside", entering.client);
+  const sender = answer.from_container ?? answer.from;
+  const source = sender ? end("from", sender, answer.from_address) : end("from outside", entering.client);
   const start = there ? passageSteps(source, there) : [source];
   if (entering) start.push(...enteringSteps(entering));
   if (service) return serviceWays(answer, start, service);
 
   const address = entering?.inside ?? answer.to_address ?? entering?.address;
-  const target = end("to", entering?.port ?? answer.to ?? (back && back.out.port) ?? address, address);
+  const container = answer.to_container ?? back?.out.container;
+  const target = end("to", container ?? entering?.port ?? answer.to ?? back?.out.port ?? address, address);
   return thereAndBack(null, [...start, target], { back, passes: answer.passes });
 }
 
@@ -43,7 +45,8 @@ function passageSteps(source, passage) {
 }
 
 function filterStep(side, judgement) {
-  const { allowed, filtered, rule, group, port } = judgement;
+  const { allowed, filtered, rule, group } = judgement;
+  const port = judgement.container ?? judgement.port;
   const decider = rule ? `rule ${rule} of ${group}` : `default of ${group ?? "its groups"}`;
   const name = allowed ? "allowed" : "denied";
   return { caption: `${side} ${port}`, name, detail: filtered ? decider : "not filtered", stops: !allowed, judgement };

@@ -1,7 +1,7 @@
 // The panel of the traffic view: the selected box or link, or else the drops and all that the view misses.
 
 import { href } from "../data/address.js";
-import { compare } from "../data/cluster.js";
+import { compare, unitsOf } from "../data/cluster.js";
 import { linkKeyOf, sumOf } from "../data/graph.js";
 import { serviceOf } from "../data/tally.js";
 import { Mark, Message, counted, duration, html, joined, useLimit } from "../parts.js";
@@ -104,7 +104,7 @@ function Overview({ graph, seen }) {
 function Box({ box, graph, seen: { boxes } }) {
   const entrances = boxes.entrances.filter(({ from, to }) => [from.key, to.key].includes(box.key));
   const behind = entrances.flatMap(({ to, port }) => boxes.portsOf(to).filter(({ name }) => name === port));
-  const ports = [...new Set(box.side === "in" ? behind : boxes.portsOf(box))];
+  const ports = unitsOf(box.side === "in" ? behind : boxes.portsOf(box));
   const facts = {
     [box.side === "in" ? "Forwards to" : "Endpoints"]: ports.sort((one, other) => compare(one.name, other.name)),
     Services: boxes.servicesOf(box),

@@ -42,7 +42,7 @@ const rate = (direction, kbitS) => kbitS && `${direction} ${kbitS / 1000} Mbit/s
 /** A backend that fails its health check is marked as dead, although its port is up. */
 function backendLink(cluster, { name, project, state }) {
   const port = cluster.named("port", name, project);
-  return html`<${Link} row=${port && state === "dead" ? { ...port, state } : port} name=${name} />`;
+  return html`<${Link} row=${port && state === "dead" ? { ...port, state } : port} name=${port?.container ?? name} />`;
 }
 
 const KINDS = {
@@ -51,12 +51,16 @@ const KINDS = {
     "Floating IPs": of("floating").map((each) => mono(each.address)),
     "Published ports": of("published").map(published),
     Network: link("network", port.network),
+    "Other networks": cluster
+      .beside(port)
+      .map((each) => html`<${Link} row=${each} name=${each.network} />`),
     Host: cluster.named("host", port.host) ?? port.host,
     "Security groups": port.groups.length
       ? port.groups.map((name) => cluster.named("group", name, port.project))
       : "none",
     Services: of("backend", "name").map((each) => link("service", each.service)),
     "Rate limits": [rate("ingress", port.qos?.ingress_kbit_s), rate("egress", port.qos?.egress_kbit_s)],
+    Port: port.container && mono(port.name),
     MAC: mono(port.mac),
     Device: mono(port.device),
   }),

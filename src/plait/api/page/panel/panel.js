@@ -23,7 +23,7 @@ export function Panel({ address, cluster, live, problems, verdict }) {
   const { caption, name, facts } = row
     ? {
         caption: joined(CAPTIONS[row.kind] ?? row.kind, row.project),
-        name: row.name,
+        name: row.container ?? row.name,
         facts: factsOf(cluster, row),
       }
     : (cellOf(cluster, address) ?? { name: "Not found", caption: "deleted, or of another project", facts: {} });

@@ -4,6 +4,7 @@ import { useState } from "../vendor/hooks.js";
 import { href } from "../data/address.js";
 import { projectPath, stream, useWhileVisible } from "../data/api.js";
 import { questionOf } from "../data/question.js";
+import { containerRef } from "../data/cluster.js";
 import { nameOf } from "../data/tally.js";
 import { Failure, Mark, clock, counted, html, question, useLimit } from "../parts.js";
 
@@ -20,7 +21,8 @@ export function Traffic({ cluster, port }) {
       if (!isOn || !isUp) return;
       setSeen(NOTHING);
       try {
-        const path = projectPath(port.project, "observations", { endpoint: `port:${port.name}`, follow: true });
+        const endpoint = containerRef(port) ?? `port:${port.name}`;
+        const path = projectPath(port.project, "observations", { endpoint, follow: true });
         for await (const [, report] of stream(path, signal)) {
           setSeen((before) => withReport(before, report));
         }
@@ -30,7 +32,7 @@ export function Traffic({ cluster, port }) {
         setOn(false);
       }
     },
-    [isOn, isUp, port.name, port.host],
+    [isOn, isUp, port.name, port.container, port.host],
   );
 
   const { hosts, drops, error } = seen;

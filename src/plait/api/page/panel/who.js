@@ -1,14 +1,15 @@
 // "Who may reach it?": the answer of `plait who`, by kind of traffic.
 
 import { projectPath, useResource } from "../data/api.js";
-import { compare } from "../data/cluster.js";
+import { compare, containerRef } from "../data/cluster.js";
 import { Failure, Link, Mark, Message, html, useLimit } from "../parts.js";
 import { trafficOf } from "../views/rules.js";
 
 const LAST_PORT = 65535;
 
 export function Who({ cluster, port }) {
-  const { value, error } = useResource(projectPath(port.project, `ports/${port.id}/who`), cluster);
+  const ref = encodeURIComponent(containerRef(port) ?? port.id);
+  const { value, error } = useResource(projectPath(port.project, `ports/${ref}/who`), cluster);
   const grants = value ? grantsOf(value) : [];
   const notes = value ? [value.reason ?? (!grants.length && "Nobody."), ...value.notes] : [!error && "Asking …"];
   return html`<section aria-label="Who may reach it">
@@ -29,7 +30,7 @@ function grantsOf({ sources, outside }) {
     rule ? `rule ${rule} of ${group}` : group ? `default of ${group}` : "by default";
   const single = [...outside, ...sources].flatMap((client) =>
     [...Map.groupBy(client.allowed, deciderOf)].map(([decider, allowed]) => ({
-      name: client.name ?? client.address ?? outsider(client),
+      name: client.container ?? client.name ?? client.address ?? outsider(client),
       traffic: inShort(allowed),
       decider,
     })),
@@ -63,7 +64,8 @@ function* gaps(ranges) {
 
 function Grant({ cluster, project, traffic, decider, names }) {
   const [shown, more] = useLimit(names, 6);
-  const link = (name) => html`<${Link} row=${cluster.named("port", name, project)} name=${name} />`;
+  const portOf = (name) => cluster.named("port", name, project) ?? cluster.of({ project, name }, "port", "container")[0];
+  const link = (name) => html`<${Link} row=${portOf(name)} name=${name} />`;
   return html`<li>
     <${Mark} state="allow" />
     <div>

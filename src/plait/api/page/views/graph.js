@@ -3,7 +3,7 @@
 
 import { useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 import { go, href } from "../data/address.js";
-import { bySeverity } from "../data/cluster.js";
+import { bySeverity, unitsOf } from "../data/cluster.js";
 import { Geometry } from "../data/geometry.js";
 import { sumOf } from "../data/graph.js";
 import { serviceOf } from "../data/tally.js";
@@ -133,6 +133,7 @@ function servicesOf(edges) {
 
 function Box({ box, boxes, links }) {
   const ports = boxes.portsOf(box);
+  const units = unitsOf(ports).length;
   const [worst] = ports.toSorted(bySeverity);
   const [, application, name = box.name] = (box.kind === "container" && box.name.match(/^(.*)\/(.*)$/)) || [];
   const balancers = boxes.servicesOf(box).map((service) => service.name);
@@ -140,7 +141,7 @@ function Box({ box, boxes, links }) {
   // The line is cut at its end, and only the Compose project tells two services called "web" apart.
   const about = joined(
     application,
-    ports.length > 1 && `×${ports.length}`,
+    units > 1 && `×${units}`,
     served,
     balancers.filter((each) => each !== name),
   );

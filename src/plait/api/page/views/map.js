@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo } from "../vendor/hooks.js";
 import { go, href } from "../data/address.js";
-import { bySeverity, keyOf } from "../data/cluster.js";
+import { bySeverity, keyOf, shownName } from "../data/cluster.js";
 import { columnsOf, linesOf, placer } from "../data/layout.js";
 import { Empty, Mark, NoMatch, counted, html, joined, useLimit } from "../parts.js";
 
@@ -161,10 +161,10 @@ const exposure = ({ outside }) => outside?.length && `open at ${outside.join(", 
 
 function cell(ports, { column, detail, link, network }) {
   const endpoint = (port) => html`
-    <a key=${port.id} class="endpoint" data-state=${port.state} aria-label="${port.name}, ${port.state}"
-      title=${joined(port.title, port.name, port.addresses, port.host, port.state, exposure(port))}
+    <a key=${port.id} class="endpoint" data-state=${port.state} aria-label="${shownName(port)}, ${port.state}"
+      title=${joined(port.title, shownName(port), port.addresses, port.host, port.state, exposure(port))}
       data-exposed=${Boolean(exposure(port))} ...${link(keyOf(port), [port])}>
-      <i class="mark ${port.state}"></i>${detail === "names" && html`<span>${joined(port.title, port.name)}</span>`}
+      <i class="mark ${port.state}"></i>${detail === "names" && html`<span>${joined(port.title, shownName(port))}</span>`}
       ${detail === "names" && port.outside?.length > 0 && html`<small>${port.outside[0]}</small>`}
     </a>`;
   const crowd = ([worst]) => html`

@@ -1,7 +1,7 @@
 // Security groups with their members, and their rules in the order of evaluation.
 
 import { useEffect } from "../vendor/hooks.js";
-import { compare, matcher } from "../data/cluster.js";
+import { compare, matcher, unitsOf } from "../data/cluster.js";
 import { Empty, Link, Links, NoMatch, State, Table, counted, html, joined, useLimit } from "../parts.js";
 
 export const OWN = "port:";
@@ -55,7 +55,7 @@ function Policy({ cluster, owner, members, rules, isMarked }) {
   const about =
     owner.kind === "port"
       ? "rules of this endpoint alone"
-      : joined(counted(members.length, "member"), !owner.stateful && "stateless", owner.title);
+      : joined(counted(unitsOf(members).length, "member"), !owner.stateful && "stateless", owner.title);
   return html`<section class="card policy">
     <div class="card-head">
       <h2><${Link} row=${owner} name=${cluster.label(owner)} /></h2><span class="quiet">${about}</span>

@@ -33,7 +33,7 @@ function Form({ address: { from = "", to = "", port = "", protocol = "" }, clust
   });
   const suggestions = (name, kinds) => {
     const labels = kinds.flatMap((kind) => cluster.all(kind)).map((row) => cluster.label(row));
-    const fitting = labels.filter((label) => label.includes(draft[name])).slice(0, SUGGESTIONS);
+    const fitting = [...new Set(labels)].filter((label) => label.includes(draft[name])).slice(0, SUGGESTIONS);
     return html`<datalist id=${name}>${fitting.map((label) => html`<option value=${label} />`)}</datalist>`;
   };
   function submit(event) {

@@ -38,7 +38,10 @@ class Restriction(msgspec.Struct, frozen=True, gc=False):
 
 class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     """The network of the port with an OpenFlow port number. A client there sees the names of its network, and
-    of the networks `beside` it, where the same container is. `port` is the port's id."""
+    of the networks `beside` it, where the same container is.
+
+    `port`, an id, and `restriction` are those of the port by which that container connects to the outside.
+    """
 
     network: str
     beside: tuple[str, ...] = ()
