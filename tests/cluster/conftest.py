@@ -185,13 +185,12 @@ def restarted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def restart(*units: str) -> None:
         asked.extend(units)
-        if services.ETCD in units:
+        if etcd.service(cluster.files) in units:
             cluster.server.stop()
             cluster.server.start()
 
     monkeypatch.setattr(services, "restart", restart)
     monkeypatch.setattr(services, "restart_running", restart)
-    monkeypatch.setattr(etcd, "LOCAL", cluster.server.endpoint)
-    monkeypatch.setattr(etcd, "endpoint", lambda address: cluster.server.endpoint)
+    monkeypatch.setattr(services, "stop", lambda unit: None)
     monkeypatch.setattr(joining, "JOIN_PORT", cluster.port)
     return asked

@@ -17,7 +17,7 @@ from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
 from plait.model.codec import encode
 from plait.store import keys
-from plait.store.api import Put, StoreError
+from plait.store.api import Delete, Put, StoreError
 
 
 async def test_a_host_that_joined_reads_and_writes_the_store_but_not_what_is_the_managers(cluster, tmp_path):
@@ -157,3 +157,13 @@ async def test_a_host_that_joins_gets_the_mesh_of_the_cluster(cluster, tmp_path)
     )
     with pytest.raises(admission.NotPermitted, match="older version of Plait"):
         await admission.admit(cluster.store, earlier, "127.0.0.1", signed_by="", now=time.time())
+
+
+async def test_a_reinstalled_host_gets_its_name_only_when_its_agent_has_ended(cluster, tmp_path):
+    await cluster.member("h1")
+    await Hosts(cluster.store).create("h1")
+    await cluster.store.commit([], [Put(keys.health("h1"), b"{}")])
+    with pytest.raises(NotAdmitted, match="'plait host delete h1 --force'"):
+        await joining.join(Files(tmp_path / "new"), await cluster.token(), "h1")
+    await cluster.store.commit([], [Delete(keys.health("h1"))])
+    await joining.join(Files(tmp_path / "new"), await cluster.token(), "h1")

@@ -82,7 +82,7 @@ async def test_a_manager_of_an_earlier_version_restarts_etcd_once_to_limit_its_p
     cluster.files.etcd_settings.write_text("ETCD_NAME=m1\n")
     for _ in range(2):
         await renewal.renew(cluster.files, time.time())
-    assert restarted == [services.ETCD]
+    assert restarted == [services.DEBIANS_ETCD]
     assert cluster.files.etcd_settings.read_text().startswith(
         "ETCD_NAME=m1\nETCD_PEER_CERT_ALLOWED_HOSTNAME="
     )
@@ -172,7 +172,7 @@ async def test_hosts_replace_certificates_that_are_not_valid_now(cluster, member
         await renewal.renew(each, time.time())
         await cluster.opened(each).snapshot(keys.ADMITTED)
         assert each.host.read().key != former
-    assert services.MANAGER in restarted
+    assert restarted == [services.MANAGER]
 
 
 @pytest.mark.slow
@@ -203,3 +203,13 @@ async def test_a_manager_whose_clock_was_reset_keeps_its_certificates(cluster, r
     with pytest.raises(services.MachineError, match="set this host's clock"):
         await renewal.renew(cluster.files, 1e9)
     assert cluster.files.server.read() == before
+
+
+@pytest.mark.slow
+async def test_hosts_replace_damaged_certificates(cluster, member, restarted):
+    files = cluster.files
+    for file in (files.host.key, files.administrator.certificate, member.host.certificate):
+        file.write_bytes(b"")
+    for each in (files, member):
+        await renewal.renew(each, time.time())
+        await cluster.opened(each).snapshot(keys.ADMITTED)

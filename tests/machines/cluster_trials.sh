@@ -29,6 +29,8 @@ all_trials() {
     the_tutorials_clean_up
     the_released_package_is_upgraded
     a_cluster_made_by_hand_is_taken_over
+    up
+    recovery_trials
 }
 
 api_token() { on h1 <<<"plait api token create $1 --role member --lasts 1h"; }
@@ -116,15 +118,15 @@ bad_joins() {
     refused h4 "faketime -f +1d plait cluster join $once" "clock is 1 day ahead"
     on h4 <<<'mount -t tmpfs -o size=4k full /etc/plait'
     refused h4 "plait cluster join $once" "free some disk space"
-    on h4 <<<'[ -z "$(ls -A /etc/plait)" ]; umount /etc/plait; mount --mkdir -t tmpfs -o size=9m small /var/lib/etcd'
+    on h4 <<<'[ -z "$(ls -A /etc/plait)" ]; umount /etc/plait; mount --mkdir -t tmpfs -o size=9m small /var/lib/plait-etcd'
     refused h4 "plait cluster join $(token --manager)" "etcd needs"
     refused h4 "plait cluster init" "etcd needs"
-    on h4 <<<'umount /var/lib/etcd; rmdir /var/lib/etcd; [ "$(ls -A /etc/plait)" = plait.toml ]'
+    on h4 <<<'umount /var/lib/plait-etcd; rmdir /var/lib/plait-etcd; [ "$(ls -A /etc/plait)" = plait.toml ]'
     on h1 <<<'[ "$(plait cluster status -o json | jq length)" = 3 ]'
     on h4 <<<"plait cluster join $once"
 
     say "a member is no peer of etcd's, and has only idle hosts deleted"
-    local ask='cd /etc/plait/pki; curl -sS --http1.1 --cacert ca.crt https://192.0.2.11:2380/version'
+    local ask='cd /etc/plait/pki; curl -sSm 5 --http1.1 --cacert ca.crt https://192.0.2.11:7955/version'
     on h1 <<<"apt-get install curl >/dev/null </dev/null; $ask --cert etcd/server.crt --key etcd/server.key"
     refused h4 "$ask --cert host.crt --key host.key" "curl:"
     refused h4 "plait host delete h2 --force" "on a manager"
@@ -175,11 +177,11 @@ a_manager_is_lost() {
     local host began
     for host in h1 h2 h4; do
         # Each in turn, so one of them is the leader. A stopped process refuses nothing, as a dead machine.
-        on $host <<<'systemctl kill --signal=STOP etcd plait-manager'
+        on $host <<<'systemctl kill --signal=STOP plait-etcd plait-manager'
         began=$(date +%s%3N)
         eventually h3 "plait host set h3 --label lost=$host"
         say "$host is lost: a command has written after $(($(date +%s%3N) - began)) ms"
-        on $host <<<'systemctl kill --signal=CONT etcd plait-manager'
+        on $host <<<'systemctl kill --signal=CONT plait-etcd plait-manager'
         eventually $host 'plait status'
     done
 }
@@ -190,14 +192,14 @@ all_managers_are_lost() {
     mac=$(on h3 <<<'plait port show web-h3 -o json | jq -r .mac')
     pings_from h2 10.0.0.2
     for host in h1 h2 h4; do
-        on $host <<<'systemctl stop etcd plait-manager'
+        on $host <<<'systemctl stop plait-etcd plait-manager'
     done
     on h3 <<<'systemctl restart plait-agent; ip netns add aside; ip link set veth-web-h3 netns aside'
     eventually h2 "ovs-ofctl -O OpenFlow15 dump-flows br-int >flows && ! grep dl_dst=$mac flows"
     on h3 <<<'ip -n aside link set veth-web-h3 netns 1; ip link set veth-web-h3 up; ip netns del aside'
     eventually h2 'ip netns exec web-h2 ping -c 1 -W 1 10.0.0.4'
     for host in h1 h2 h4; do
-        on $host <<<'systemctl start --no-block etcd plait-manager'
+        on $host <<<'systemctl start --no-block plait-etcd plait-manager'
     done
     eventually h3 'plait status'
     pings_end h2
@@ -263,7 +265,7 @@ a_database_is_closed() {
 }
 
 a_backup_is_restored() {
-    follow docs/how-to/backup.md '^# Backup and restore|^## Restore$' 'h2 h3'
+    follow docs/how-to/backup.md '^## Dump|^## Restore into a new cluster$' 'h2 h3'
     the_shop_answers
     on h1 <<<'docker exec app-1 wget -qO- db-1:5432; docker rm -f app-1 db-1; plait group delete db; plait group delete app'
     eventually h3 'ip netns exec web-h3 ping -c 1 -W 1 10.0.0.3'

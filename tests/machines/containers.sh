@@ -11,13 +11,19 @@ cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output
 init_of() { cat "$(cgroup_of "$1")/payload/init.scope/cgroup.procs"; }
 
 create() { # $1: host
-    local release=bookworm bridge=switch address=("$(address_of "$1")" 192.0.2.1)
+    local release=bookworm address=("$(address_of "$1")" 192.0.2.1)
     [ "$1" != h4 ] || release=${NEWER:-trixie}
-    [ "$1" != h3 ] || bridge=home address=(10.77.0.2 10.77.0.1)
+    [ "$1" != h3 ] || address=(10.77.0.2 10.77.0.1)
     build_base $release
     cp -a "$cache/$release" "$place/$1"
     prepare "$1" "$place/$1"
     static_address eth1 "${address[@]}" >"$place/$1/etc/network/interfaces.d/eth1"
+    connect "$1"
+}
+
+connect() { # $1: host
+    local bridge=switch
+    [ "$1" != h3 ] || bridge=home
     ip netns add "plait-$1"
     on_wire ip link add "$1" type veth peer name eth1 address "$(mac_of "$1")" netns "plait-$1"
     ip netns exec "plait-$1" ethtool -K eth1 tx off >/dev/null

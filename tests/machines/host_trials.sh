@@ -193,7 +193,7 @@ dependencies_restart() { # as after an unattended upgrade
         all_recovers
     done
     say "etcd restarts"
-    on h1 <<<'systemctl restart etcd'
+    on h1 <<<'systemctl restart plait-etcd'
     all_recovers
 }
 
@@ -231,14 +231,6 @@ an_address_changes() {
 }
 
 three_managers() {
-    say "h2 can't become a manager with the etcd of Debian 12, and gets that of Debian 13"
-    cp "$cache"/trixie/var/local/packages/etcd-server_*.deb "$place/site/etcd.deb"
-    on h2 <<END
-plait cluster promote $(token --manager) 2>refusal && exit 1
-grep 'has etcd 3.4, but the cluster runs 3.5' refusal
-curl -sO far.example/etcd.deb
-apt-get install ./etcd.deb
-END
     TOKEN_OPTIONS=--manager follow docs/how-to/cluster.md '^## Managers' 'h2 h3'
     on h1 <<<'plait cluster status; [ "$(plait cluster status | grep -c manager)" = 3 ]'
     all_recovers

@@ -102,7 +102,7 @@ the_wire_carried_nothing_in_the_clear() {
     say "the wire has carried no byte of tenants, store or gossip in the clear"
     # The mesh and its relays, the tunnels of devices, then etcd, joining and the API, which have TLS.
     local mesh='udp port 7952 or udp portrange 51820-51921' devices='udp port 7953'
-    local tls='tcp portrange 2379-2380 or tcp portrange 7950-7951'
+    local tls='tcp portrange 2379-2380 or tcp portrange 7950-7951 or tcp portrange 7954-7955'
     # The traffic of the hosts with the provider and with the internet, and ICMP errors.
     local public='host 198.51.100.10 or port 53 or udp portrange 67-68 or net 224.0.0.0/4 or net ff00::/8
         or port 5355 or icmp6 or icmp[icmptype] == 3 or (icmp and (host 192.0.2.1 or host 10.77.0.1))'

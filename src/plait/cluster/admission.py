@@ -2,6 +2,7 @@
 
 Rule 1: a name belongs to the first host that joins with it, until `plait host delete`.
 Rule 2: a host whose join was interrupted may repeat it, with the same token and from the same address.
+Rule 3: a member may join again with its key, or after a reinstallation from the address of its dead host.
 """
 
 import secrets
@@ -85,15 +86,16 @@ async def admit(
     place, own, health = keys.permit(digest), keys.admitted(asked.host), keys.health(asked.host)
 
     async def make(failed: Failed) -> Plan[StoredJoinToken]:
-        found = (await store.get([place, own, health])).items
+        found = (await store.get([place, own, health, keys.inventory(asked.host)])).items
         known = decode(Admission, found[own].value) if own in found else None
         came_before = known is not None and (known.permit, known.address) == (digest, address)
         is_repeated = came_before and health not in found
-        if known is not None and not is_repeated:
+        if known is not None and not is_repeated and not _is_same_host(known, admission, found):
+            demotion = f"plait cluster demote {asked.host}; " if known.is_manager else ""
             raise Taken(
                 f"the cluster already has a host {asked.host!r}",
-                "choose another name with --name, or delete that host first: 'plait host delete "
-                f"{asked.host}'",
+                "choose another name with --name, or if that host is gone, run this on a manager: "
+                f"'{demotion}plait host delete {asked.host} --force'",
             )
         permit = _valid(found.get(place), now)
         if permit.for_managers and asked.lack_of_room:
@@ -105,6 +107,12 @@ async def admit(
         return Plan(permit, tuple(compares), tuple(writes))
 
     return await carry_out(store, make, f"host {asked.host!r}")
+
+
+def _is_same_host(known: Admission, new: Admission, found: Mapping[str, Item]) -> bool:
+    has_ended = keys.inventory(known.host) in found and keys.health(known.host) not in found
+    has_key = new.public_key in (known.public_key, known.proven_key)
+    return not known.is_manager and (has_key or (has_ended and new.address == known.address))
 
 
 async def promote(store: Store, host: str, secret: str, now: float) -> None:

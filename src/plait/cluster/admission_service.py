@@ -8,6 +8,7 @@ Rule 3: the CA's key is read once for each request, and is sent only to managers
 import asyncio
 import ssl
 import time
+from collections.abc import Callable
 from typing import assert_never
 
 import msgspec
@@ -15,7 +16,7 @@ import structlog
 
 from plait.cluster import admission, certificates, join_protocol, learners
 from plait.cluster.certificates import Identity
-from plait.cluster.etcd import ETCD_PORT, voters
+from plait.cluster.etcd import service, voters
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import (
     Admitted,
@@ -33,6 +34,7 @@ from plait.cluster.join_protocol import (
 from plait.cluster.reports import Reports
 from plait.cluster.users import Users
 from plait.input_file import load_key_pair
+from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.net.notify import Notifier
@@ -48,13 +50,25 @@ _Answer = Authorities | Admitted | Authority | Deleted | Refused
 
 
 class Manager:
-    """The server for join and renewal requests. `store` and `admin` act as etcd's administrator."""
+    """The server for join and renewal requests. `store` and `admin` act as etcd's administrator.
 
-    def __init__(self, files: Files, store: Store, admin: EtcdAdmin, *, etcd_port: int = ETCD_PORT) -> None:
+    `on_manager` gets the source address of each request that has a manager's certificate.
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        store: Store,
+        admin: EtcdAdmin,
+        *,
+        etcd_port: int,
+        on_manager: Callable[[str], None] = lambda address: None,
+    ) -> None:
+        self._on_manager = on_manager
         self._files = files
         self._store = store
         self._admin = admin
-        self._users = Users(store, admin, etcd_port=etcd_port)
+        self._users = Users(store, admin, etcd_port=etcd_port, unit=service(files).removesuffix(".service"))
         self._connections = 0
 
     async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
@@ -90,11 +104,15 @@ class Manager:
 
     async def _answer(self, line: bytes, writer: asyncio.StreamWriter) -> _Answer:
         address = str(writer.get_extra_info("peername")[0]).removeprefix("::ffff:")
+        if _name(writer).startswith(certificates.MANAGER):
+            self._on_manager(address)
         try:
             question = msgspec.json.decode(line, type=_Question)
             match question:
                 case AskAuthorities():
-                    return Authorities(self._files.authorities.read_text(), time.time())
+                    return Authorities(
+                        self._files.authorities.read_text(), time.time(), self._files.recovery()
+                    )
                 case AskToJoin():
                     return await self._join(question, address)
                 case AskToRenew():
@@ -130,6 +148,8 @@ class Manager:
         permit = await admission.admit(self._store, asked, address, signed_by=name, now=time.time())
         # `Users.run` would also create the user, but the host uses the store immediately.
         await self._users.update(asked.host)
+        if asked.returns:
+            await acceptance.accept(self._store, [asked.host])
         log.info("admitted a host", host=asked.host, at=address)
         return await self._admitted(asked.host, asked.request, signer=signer, may_manage=permit.for_managers)
 
@@ -158,15 +178,21 @@ class Manager:
             may_manage=may_manage,
             mesh_port=settings.mesh_port,
             mesh_network=settings.mesh_network,
+            recovery=self._files.recovery(),
         )
+
+
+def _name(writer: asyncio.StreamWriter) -> str:
+    """Return the common name of the client's certificate; "" without one."""
+    certificate = writer.get_extra_info("peercert") or {}
+    names = [value for part in certificate.get("subject", ()) for name, value in part if name == "commonName"]
+    return str(names[0]) if len(names) == 1 else ""
 
 
 def _member(writer: asyncio.StreamWriter) -> str:
     """Return the host that the client's certificate authenticates. Raises NotPermitted."""
-    certificate = writer.get_extra_info("peercert") or {}
-    names = [value for part in certificate.get("subject", ()) for name, value in part if name == "commonName"]
-    if len(names) != 1 or not names[0].startswith(certificates.HOST):
+    if not _name(writer).startswith(certificates.HOST):
         raise admission.NotPermitted(
             "only members of the cluster may make this request", "join with 'plait cluster join TOKEN'"
         )
-    return str(names[0].removeprefix(certificates.HOST))
+    return _name(writer).removeprefix(certificates.HOST)

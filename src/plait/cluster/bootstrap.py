@@ -14,6 +14,7 @@ from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
 from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings
+from plait.model.mesh import endpoint_text
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Put, Store
 from plait.store.etcd.admin import ROOT, EtcdAdmin
@@ -40,12 +41,14 @@ class Founder:
         check_name(self.host)
 
     def steps(self) -> list[Step]:
-        managers = [etcd.endpoint(each) for each in options.managers(self.files) or [self.address]]
+        managers = [
+            endpoint_text(each, self._port) for each in options.managers(self.files) or [self.address]
+        ]
         return [
             *starting.before_etcd(self.files, self.address),
             Step("create the cluster's CA and certificates", self._has_keys, self._make_keys),
             Step(
-                f"start etcd with TLS at {etcd.endpoint(self.address)}",
+                f"start etcd with TLS at {endpoint_text(self.address, self._port)}",
                 lambda: starting.has_etcd(self.files, self.address),
                 self._start_etcd,
             ),
@@ -53,6 +56,10 @@ class Founder:
             *starting.as_member(self.files, self.host, managers, self.encryption, mesh=self.mesh),
             starting.as_manager(),
         ]
+
+    @property
+    def _port(self) -> int:
+        return etcd.USUAL_PORT if self.takes_over else etcd.port(self.files)
 
     def _has_keys(self) -> bool:
         own = self.files.host.certificate
@@ -71,7 +78,7 @@ class Founder:
         if self.files.is_member and self.files.etcd_settings.exists():
             await starting.start_etcd(self.files, self.files.etcd_settings.read_text())
             return
-        members = {self.host: etcd.url(self.address, etcd.PEER_PORT)}
+        members = {self.host: etcd.url(self.address, self._port + 1)}
         text = etcd.settings(
             self.files, self.host, self.address, members=members, is_first=True, keeps_data=self.takes_over
         )
@@ -81,30 +88,19 @@ class Founder:
             # Otherwise systemd would restart it forever.
             etcd.switch_off(self.files)
             if self.takes_over:
-                services.enable(services.ETCD)
+                services.enable(services.DEBIANS_ETCD)
             raise
 
     async def _close(self) -> None:
         await starting.until_etcd_answers(self.files)
         if self.takes_over:
             async with etcd.store(self.files) as store:
-                await _keep_hosts_alive(store)
+                await keep_hosts_alive(store)
         async with etcd.administration(self.files) as admin:
             # Its first start bound it to loopback, or to the address of an earlier attempt.
-            await etcd.announce(admin, self.address)
+            await etcd.announce(self.files, admin, self.address)
             await admit_first(admin, self.host)
-        permit = "0" * 64  # No token admitted this host.
-        key = certificates.key_of(certificates.request(self.files.host.key.read_bytes()))
-        own = Admission(
-            host=self.host,
-            public_key=key,
-            permit=permit,
-            address=self.address,
-            expires_at=certificates.expires_at(self.files.host.certificate.read_bytes()),
-            signed_by=certificates.fingerprint(self.files.authorities.read_bytes()),
-            is_manager=True,
-            is_limited=True,
-        )
+        own = own_admission(self.files, self.host, self.address)
         settings = ClusterSettings(
             encryption=self.encryption,
             authorities=(self.files.authorities.read_text(),),
@@ -119,7 +115,21 @@ class Founder:
             )
 
 
-async def _keep_hosts_alive(store: Store) -> None:
+def own_admission(files: Files, host: str, address: str) -> Admission:
+    """Return the record of a manager that no token has admitted."""
+    return Admission(
+        host=host,
+        public_key=certificates.key_of(certificates.request(files.host.key.read_bytes())),
+        permit="0" * 64,
+        address=address,
+        expires_at=certificates.expires_at(files.host.certificate.read_bytes()),
+        signed_by=certificates.fingerprint(files.authorities.read_bytes()),
+        is_manager=True,
+        is_limited=True,
+    )
+
+
+async def keep_hosts_alive(store: Store) -> None:
     """Give the live hosts a long lease, because they keep forwarding but can't renew it until they join."""
     lease = await store.grant(JOIN_WITHIN_S)
     records = [Put(key, item.value, lease) for key, item in (await store.snapshot(keys.HOSTS)).items.items()]

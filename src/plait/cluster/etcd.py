@@ -1,10 +1,18 @@
-"""etcd on a manager. Debian's own unit runs it, with an environment file that Plait writes."""
+"""etcd on a manager, with an environment file that Plait writes.
+
+It has its own unit, user and folder, so that another etcd can run beside it. Debian's unit runs an etcd that
+an earlier version set up, or that `init` took over. Such a cluster also keeps etcd's usual ports.
+"""
 
 import asyncio
 import os
+import re
 import shutil
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+import subprocess
+import tempfile
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from plait.cluster import local_faults, options, services
@@ -16,18 +24,17 @@ from plait.store.etcd.admin import EtcdAdmin
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
 
-ETCD_PORT = 2379
-PEER_PORT = 2380
-DATA = Path("/var/lib/etcd/plait")
-"""A separate data folder, because Debian starts etcd at installation, and the first start permanently sets
-the member's name and address.
-"""
+OWN_PORT, USUAL_PORT = 7954, 2379
+"""The ports for clients. Peers use the next one."""
+DATA = Path("/var/lib/plait-etcd/data")
+_EARLIER_DATA = Path("/var/lib/etcd/plait")
+PACKAGED = Path("/usr/lib/plait/etcd")
+_USER = "plait-etcd"
 LEAST_FREE_BYTES = 512 << 20
 _READY_WITHIN_S = 30.0
-LOCAL = f"127.0.0.1:{ETCD_PORT}"
 _ONLY_MANAGERS = "ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
 """Roles don't apply between etcd's members. Only the managers' certificates name this address."""
-_UNIT = """\
+_DROP_IN = """\
 # Written by 'plait cluster', which renews it. Put your own settings into another file of this folder.
 [Unit]
 # etcd listens at this host's address, which DHCP may bring late, and fails without it.
@@ -45,14 +52,76 @@ Restart=always
 RestartSec=2
 OOMScoreAdjust=-500
 """
+_UNIT = """\
+# Written by 'plait cluster', which renews it. Add your own settings with 'systemctl edit plait-etcd'.
+[Unit]
+Description=Plait store: this manager's etcd
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+Before=plait-agent.service plait-api.service plait-manager.service
+
+[Service]
+# With Type=notify, the boot would wait until most managers run.
+Type=exec
+ExecStart={program}
+# etcd keeps this many changes in memory, and by default ten times as many.
+Environment=ETCD_SNAPSHOT_COUNT=10000 ETCD_LOG_LEVEL=warn
+EnvironmentFile={settings}
+User={user}
+StateDirectory=plait-etcd
+StateDirectoryMode=0700
+Restart=always
+RestartSec=2
+OOMScoreAdjust=-500
+LimitNOFILE=65536
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=yes
+PrivateDevices=yes
+PrivateTmp=yes
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def port(files: Files) -> int:
+    """Return the port at which the managers of this host's cluster serve clients."""
+    known = re.search(r":(\d+)\?", str(options.read(files).get("store", "")))
+    return int(known[1]) if known else OWN_PORT if service(files) == services.ETCD else USUAL_PORT
+
+
+def endpoint(files: Files, address: str = "127.0.0.1") -> str:
+    return endpoint_text(address, port(files))
+
+
+def peer_url(files: Files, address: str) -> str:
+    return url(address, port(files) + 1)
 
 
 def url(address: str, port: int) -> str:
-    return f"https://{endpoint(address, port)}"
+    return f"https://{endpoint_text(address, port)}"
 
 
-def endpoint(address: str, port: int = ETCD_PORT) -> str:
-    return endpoint_text(address, port)
+def service(files: Files) -> str:
+    """Return the unit that runs this host's etcd, or would."""
+    is_own = not files.etcd_settings.exists() or f"={DATA}\n" in files.etcd_settings.read_text()
+    return services.ETCD if is_own else services.DEBIANS_ETCD
+
+
+def data(files: Files) -> Path:
+    return DATA if service(files) == services.ETCD else _EARLIER_DATA
+
+
+def program() -> str:
+    """Return the package's etcd, or without the package the system's."""
+    return str(PACKAGED) if PACKAGED.exists() else shutil.which("etcd") or "etcd"
+
+
+def installed_version() -> str:
+    told = subprocess.run([program(), "--version"], capture_output=True, text=True, check=False).stdout
+    return found[0] if (found := re.search(r"\d+\.\d+\.\d+", told)) else ""
 
 
 def settings(
@@ -68,7 +137,8 @@ def settings(
 
     `keeps_data`: it has run before, with the name and the folder that Debian gave it.
     """
-    own, peer = url(address, ETCD_PORT), url(address, PEER_PORT)
+    number = USUAL_PORT if keeps_data else port(files)
+    own, peer = url(address, number), url(address, number + 1)
     tls = {
         "CERT_FILE": files.server.certificate,
         "KEY_FILE": files.server.key,
@@ -81,7 +151,7 @@ def settings(
         "INITIAL_CLUSTER_STATE": "new" if is_first else "existing",
         "INITIAL_ADVERTISE_PEER_URLS": peer,
         "LISTEN_PEER_URLS": peer,
-        "LISTEN_CLIENT_URLS": f"{own},https://127.0.0.1:{ETCD_PORT}",
+        "LISTEN_CLIENT_URLS": f"{own},https://127.0.0.1:{number}",
         "ADVERTISE_CLIENT_URLS": own,
         "STRICT_RECONFIG_CHECK": "true",
         # Agents may compact only while etcd has no users.
@@ -114,40 +184,56 @@ def lack_of_room() -> str:
 
 
 def give_keys(files: Files) -> None:
-    """Give etcd its keys and the CA certificates, which it reads when it starts."""
+    """Give etcd the CA certificates, which it reads when it starts."""
     write(files.etcd_authorities, files.authorities.read_bytes())
     for folder in (files.pki, files.etcd):
         folder.chmod(0o755)
-    shutil.chown(files.server.key, "etcd")
-
-
-def unit(files: Files) -> str:
-    """Return the drop-in for Debian's unit."""
-    return _UNIT.format(settings=files.etcd_settings)
 
 
 def start(files: Files, text: str) -> None:
-    """Have Debian's unit run etcd with these settings, from now on and at each boot."""
+    """Run etcd with these settings, from now on and at each boot."""
     give_keys(files)
     # Stop etcd first, so that even after an interruption a running etcd has read the settings on disk.
-    services.disable(services.ETCD)
-    services.override(services.ETCD, unit(files))
+    is_own = f"={DATA}\n" in text
+    if is_own:
+        _remove_unit(files)
+        services.add_user(_USER)
+        services.define(services.ETCD, _unit(files))
+    else:
+        services.disable(services.DEBIANS_ETCD)
+        services.override(services.DEBIANS_ETCD, _DROP_IN.format(settings=files.etcd_settings))
+    shutil.chown(files.server.key, _USER if is_own else "etcd")
     write(files.etcd_settings, text.encode())
-    services.enable(services.ETCD)
+    services.enable(service(files))
+
+
+def _unit(files: Files) -> str:
+    return _UNIT.format(program=program(), settings=files.etcd_settings, user=_USER)
+
+
+def _remove_unit(files: Files) -> None:
+    services.disable(unit := service(files))
+    (services.define if unit == services.ETCD else services.override)(unit, None)
 
 
 def update_unit(files: Files) -> None:
-    """Replace the drop-in of an earlier version. A running etcd is not restarted."""
-    if files.etcd_settings.exists() and services.is_overridden_otherwise(services.ETCD, unit(files)):
-        services.override(services.ETCD, unit(files))
-        services.start_if_failed(services.ETCD)
+    """Replace the unit or drop-in of an earlier version. A running etcd is not restarted."""
+    if not files.etcd_settings.exists():
+        return
+    unit, drop_in = service(files), _DROP_IN.format(settings=files.etcd_settings)
+    if unit == services.ETCD:
+        if services.define(unit, _unit(files)):
+            services.start_if_failed(unit)
+    elif services.is_overridden_otherwise(unit, drop_in):
+        services.override(unit, drop_in)
+        services.start_if_failed(unit)
 
 
 def change_address(files: Files, address: str) -> None:
     """Restart etcd at another address of this host, with its data."""
-    former = f"https://{endpoint(local_faults.etcd_address(files.folder) or address).rpartition(':')[0]}:"
-    text = files.etcd_settings.read_text()
-    start(files, text.replace(former, url(address, ETCD_PORT).removesuffix(str(ETCD_PORT))))
+    former = local_faults.etcd_address(files.folder) or address
+    before, after = (url(each, 0).removesuffix("0") for each in (former, address))
+    start(files, files.etcd_settings.read_text().replace(before, after))
 
 
 def has_earlier_data(files: Files) -> bool:
@@ -157,23 +243,35 @@ def has_earlier_data(files: Files) -> bool:
 
 def switch_off(files: Files) -> None:
     """Undo `start`, and leave etcd off. Its data stays."""
-    services.disable(services.ETCD)
-    services.override(services.ETCD, None)
+    _remove_unit(files)
     for file in (files.etcd_settings, files.etcd_authorities):
         file.unlink(missing_ok=True)
 
 
-def stop() -> None:
+def stop(files: Files) -> None:
     """Stop etcd, and remove its data."""
-    services.disable(services.ETCD)
-    services.override(services.ETCD, None)
-    shutil.rmtree(DATA, ignore_errors=True)
+    _remove_unit(files)
+    shutil.rmtree(data(files), ignore_errors=True)
+    with suppress(OSError):  # It has data that was set aside.
+        DATA.parent.rmdir()
 
 
-def etcdctl(files: Files) -> list[str]:
+def set_aside(files: Files) -> None:
+    """Stop etcd, and rename the folder of its data to `NAME.before-DATE-…`."""
+    _remove_unit(files)
+    for folder in filter(Path.exists, {data(files), DATA}):
+        folder.replace(tempfile.mkdtemp(dir=folder.parent, prefix=time.strftime(f"{folder.name}.before-%F-")))
+
+
+def etcdctl(files: Files, arguments: Sequence[str]) -> list[str]:
     """Return the command by which `etcdctl` reaches this manager's etcd as its administrator."""
     own = files.administrator
-    return ["etcdctl", f"--cacert={files.authorities}", f"--cert={own.certificate}", f"--key={own.key}"]
+    is_aimed = "ETCDCTL_ENDPOINTS" in os.environ or any(each.startswith("--endpoints") for each in arguments)
+    return [
+        *("etcdctl", f"--cacert={files.authorities}", f"--cert={own.certificate}", f"--key={own.key}"),
+        *(() if is_aimed else (f"--endpoints={endpoint(files)}",)),
+        *arguments,
+    ]
 
 
 @asynccontextmanager
@@ -187,9 +285,9 @@ async def administration(files: Files, *endpoints: str) -> AsyncIterator[EtcdAdm
 
 
 @asynccontextmanager
-async def store(files: Files) -> AsyncIterator[EtcdStore]:
-    """Yield the store with an administrator's rights, connected to all managers."""
-    store = EtcdStore(_servers(files), tls=_tls(files))
+async def store(files: Files, *endpoints: str) -> AsyncIterator[EtcdStore]:
+    """Yield the store with an administrator's rights, connected to all managers unless some are named."""
+    store = EtcdStore(endpoints or _servers(files), tls=_tls(files))
     try:
         yield store
     finally:
@@ -198,7 +296,7 @@ async def store(files: Files) -> AsyncIterator[EtcdStore]:
 
 def _servers(files: Files) -> list[str]:
     """Return etcd's endpoints, or only the local one until this host is a member."""
-    return [endpoint(manager) for manager in options.managers(files)] or [LOCAL]
+    return [endpoint(files, manager) for manager in options.managers(files)] or [endpoint(files)]
 
 
 def _tls(files: Files) -> Tls:
@@ -211,15 +309,15 @@ async def voters(admin: EtcdAdmin) -> list[str]:
     return sorted(url.removeprefix("https://") for url in urls)
 
 
-async def announce(admin: EtcdAdmin, address: str) -> None:
+async def announce(files: Files, admin: EtcdAdmin, address: str) -> None:
     """Set the peer URL of the member that serves clients at `address` to that address too."""
-    peer = url(address, PEER_PORT)
+    peer = peer_url(files, address)
     for each in await admin.members():
-        if url(address, ETCD_PORT) in each.client_urls and each.peer_urls != (peer,):
+        if url(address, port(files)) in each.client_urls and each.peer_urls != (peer,):
             await admin.move(each.id, peer)
 
 
-async def until_ready(admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:
+async def until_ready(files: Files, admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:
     """Wait for etcd. Raises MachineError if it does not answer in time, or `has_ended`."""
     deadline = asyncio.get_running_loop().time() + _READY_WITHIN_S
     while True:
@@ -229,5 +327,5 @@ async def until_ready(admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: 
             return
         except StoreError as error:
             if asyncio.get_running_loop().time() > deadline or has_ended():
-                raise MachineError(f"{error}; see 'journalctl -u etcd' for details") from None
+                raise MachineError(f"{error}; see 'journalctl -u {service(files)}' for details") from None
         await asyncio.sleep(0.2)

@@ -3,6 +3,9 @@
 cluster.toml            the agent's options that the cluster has decided
 pki/ca.crt              the CA certificates that this host trusts
 pki/host.crt, .key      this host's identity
+pki/recovery            the last recovery that this host has followed
+pki/machine             the machine that has this identity (`machine.py`)
+pki/recovering          the decisions of an unfinished recovery (`recovery_plan.py`)
 pki/ca.key              the CA's private key; this file and those below are only on managers
 pki/root.crt, .key      etcd's administrator
 pki/etcd/server.crt, .key, ca.crt   etcd's own, which its user can read
@@ -18,9 +21,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
-from plait.cluster.certificates import Identity, each_of, is_key_of
+import msgspec
+
+from plait.cluster.certificates import Identity, each_of, is_key_of, new_key, request
 from plait.input_file import read_key_pair
+from plait.model.membership import Recovery
 from plait.net.files import replace_file
 
 FOLDER = Path("/etc/plait")
@@ -37,6 +44,13 @@ class Paths:
     def read(self) -> Identity:
         """Raises OSError."""
         return Identity(*read_key_pair(self.certificate, self.key))
+
+    def key_or_new(self) -> bytes:
+        """Return the key, or a new one if it is missing or damaged. Raises OSError."""
+        with suppress(FileNotFoundError, ValueError):
+            request(key := self.key.read_bytes())
+            return key
+        return new_key()
 
     def write(self, identity: Identity) -> None:
         """Write the key first, because a key without a certificate is harmless. Raises OSError."""
@@ -152,6 +166,20 @@ class Files:
     def is_manager(self) -> bool:
         return self.authority.key.exists()
 
+    @property
+    def recovery_plan(self) -> Path:
+        return self.pki / "recovering"
+
+    def recovery(self) -> Recovery:
+        """Return the last recovery that this host knows, which has term 0 if there was none."""
+        with suppress(FileNotFoundError, msgspec.DecodeError):
+            return msgspec.json.decode((self.pki / "recovery").read_bytes(), type=Recovery)
+        return Recovery()
+
+    def note_recovery(self, recovery: Recovery) -> None:
+        if recovery != self.recovery():
+            write(self.pki / "recovery", msgspec.json.encode(recovery))
+
     def signer(self) -> Identity:
         """Return the CA whose key this manager has, which during a rotation may not be the first."""
         both = self.authority.read()
@@ -172,6 +200,13 @@ class Files:
         for file in (self.options, self.etcd_settings):
             file.unlink(missing_ok=True)
         shutil.rmtree(self.pki, ignore_errors=True)
+
+
+def of_store(url: str) -> Files | None:
+    """Return the files of the member whose store has this URL; None for any other store."""
+    certificate = Path(dict(parse_qsl(urlsplit(url).query)).get("cert", ""))
+    files = Files(certificate.parent.parent)
+    return files if files.host.certificate == certificate and files.is_member else None
 
 
 def write(path: Path, content: bytes, *, mode: int = 0o644) -> None:

@@ -17,6 +17,7 @@ from plait.cluster import certificates
 from plait.cluster.files import Paths
 from plait.cluster.tokens import Token
 from plait.input_file import load_key_pair
+from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text
 
 JOIN_PORT = 7950
@@ -24,6 +25,7 @@ JOIN_PORT = 7950
 MAX_BYTES = 1 << 16
 """The maximum size of a request or a response."""
 WITHIN_S = 10.0
+GREETS_WITHIN_S = 5.0
 CLOCKS_AGREE_S = certificates.TOLERANCE_S
 
 
@@ -40,6 +42,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
 
     `lack_of_room` is the reason why the host can't be a manager; only the cluster knows whether its token
     makes it one. `takes_mesh` is true if its version of Plait takes the mesh's options from the response.
+    A host that `returns` has flows from the cluster's former store, and accepts the present one.
     """
 
     secret: str
@@ -48,6 +51,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     is_limited: bool = False
     lack_of_room: str = ""
     takes_mesh: bool = False
+    returns: bool = False
 
 
 class AskToRenew(Question, frozen=True, tag="renew"):
@@ -92,6 +96,7 @@ class Authorities(msgspec.Struct, frozen=True):
 
     certificates: str
     now: float
+    recovery: Recovery = Recovery()
 
 
 class Admitted(msgspec.Struct, frozen=True):
@@ -108,6 +113,7 @@ class Admitted(msgspec.Struct, frozen=True):
     may_manage: bool = False
     mesh_port: int | None = None
     mesh_network: str | None = None
+    recovery: Recovery = Recovery()
 
 
 class Authority(msgspec.Struct, frozen=True):
@@ -139,11 +145,16 @@ class NoAnswer(NotAdmitted):
 A = TypeVar("A", Authorities, Admitted, Authority, Deleted)
 
 
-async def authority(token: Token) -> str:
-    """Return the PEM certificate of the CA that a token names. Raises NotAdmitted."""
+async def ask_stranger(address: str, port: int) -> Authorities:
+    """Return the answer of a manager that is not authenticated. Raises NotAdmitted."""
     unproven = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unproven.check_hostname, unproven.verify_mode = False, ssl.CERT_NONE
-    told = await _ask(token.address, token.port, unproven, AskAuthorities(), Authorities)
+    return await _ask(address, port, unproven, AskAuthorities(), Authorities)
+
+
+async def authority(token: Token) -> str:
+    """Return the PEM certificate of the CA that a token names. Raises NotAdmitted."""
+    told = await ask_stranger(token.address, token.port)
     # An impostor could add other CAs, so they are trusted only after this CA has authenticated the manager.
     try:
         told_of = {

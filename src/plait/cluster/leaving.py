@@ -4,11 +4,13 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from plait.cluster import admission, etcd, joining, local_faults, managing, options, services
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.services import MachineError
+from plait.cluster.standby import Copies
 from plait.cluster.steps import Step
 from plait.intent.errors import counted
 from plait.store import keys
@@ -53,7 +55,9 @@ class Leaver:
         own = local_faults.etcd_address(self.files.folder)
         with self._unless_forced():
             async with etcd.administration(self.files) as admin:
-                self._was_last = own is not None and await etcd.voters(admin) == [etcd.endpoint(own)]
+                self._was_last = own is not None and await etcd.voters(admin) == [
+                    etcd.endpoint(self.files, own)
+                ]
             if not self._was_last:
                 await managing.demote(self.files, self.host)
             elif not self.is_forced:
@@ -108,7 +112,8 @@ class Leaver:
         except (StoreError, admission.NotPermitted) as error:
             if not self.is_forced:
                 raise MachineError(
-                    f"{error}; use '--force' to leave without notifying the managers"
+                    f"{error}; if the managers are lost, run 'plait cluster recover', or use '--force' to "
+                    "leave without notifying them"
                 ) from None
 
 
@@ -125,10 +130,26 @@ def undo_steps(files: Files, *, is_forced: bool) -> list[Step]:
         if files.etcd_settings.exists():
             etcd.switch_off(files)
         if takes_over:
-            services.enable(services.ETCD)
+            services.enable(services.DEBIANS_ETCD)
         files.remove()
 
     return [Step("stop the etcd of the unfinished command, and remove its certificates", lambda: False, undo)]
+
+
+def forget_original(files: Files, state_dir: Path, *, leave_mesh: Callable[[], None]) -> Step:
+    """Return the step that removes a clone's identity. It contacts no manager, because the original stays."""
+
+    def forget() -> None:
+        services.disable(services.AGENT, services.RENEWAL)
+        managing.step_down(files)
+        leave_mesh()
+        Copies(state_dir).set_aside()
+        (state_dir / "view").unlink(missing_ok=True)
+        files.remove()
+
+    return Step(
+        "remove the original's keys from this clone", lambda: False, lambda: asyncio.to_thread(forget)
+    )
 
 
 async def delete_by_manager(files: Files, host: str) -> None:

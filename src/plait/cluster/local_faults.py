@@ -40,6 +40,9 @@ def faults(folder: Path) -> Iterator[Fault]:
         command = unfinished(folder)
     except Busy:
         return
+    if fault := clone_fault(folder):
+        yield fault
+        return
     if command:
         remedy = _REMEDIES.get(command, "repeat it")
         yield Fault(f"'plait cluster {command}' has not finished on this host", remedy)
@@ -58,6 +61,21 @@ def faults(folder: Path) -> Iterator[Fault]:
         )
 
 
+def clone_fault(folder: Path) -> Fault | None:
+    """Return the fault of a member whose disk is now in another machine."""
+    if not os.path.exists(folder / "pki/machine"):
+        return None
+    from plait.cluster import machine
+
+    if (original := machine.original(folder)) is None:
+        return None
+    return Fault(
+        f"this machine has the disk of the host at {original}, so its agent waits",
+        "make it a new host with 'plait cluster join TOKEN --name NEW', or if it replaces that machine, run "
+        "'plait cluster set-address'",
+    )
+
+
 def unfinished(folder: Path) -> str:
     """Return the command that has failed or was interrupted; "" if there is none. Raises Busy."""
     with suppress(OSError), (folder / UNFINISHED).open(errors="replace") as file:
@@ -66,6 +84,8 @@ def unfinished(folder: Path) -> str:
         except BlockingIOError:
             raise Busy from None
         return file.read().strip() or "join"
+    if os.path.exists(folder / "pki/recovering"):
+        return "recover"
     # Earlier versions wrote no such file, and another command may have removed it since.
     has_etcd, is_member = (os.path.exists(folder / each) for each in ("etcd.env", "cluster.toml"))
     if is_member:

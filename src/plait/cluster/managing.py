@@ -4,9 +4,7 @@ A new member has no vote until it has caught up with the leader (etcd's guide, "
 """
 
 import asyncio
-import re
 import shutil
-import subprocess
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -62,7 +60,7 @@ class NewManager:
             Step("fetch the CA's key", lambda: False, self._get_key),
             starting.sign_certificates(self.files, self.host, self.address),
             Step(
-                f"start etcd with TLS at {etcd.endpoint(self.address)}",
+                f"start etcd with TLS at {etcd.endpoint(self.files, self.address)}",
                 lambda: starting.has_etcd(self.files, self.address),
                 lambda: self._or_withdraw(self._start_etcd),
             ),
@@ -108,7 +106,8 @@ class NewManager:
                 # it has.
                 await _remove(admin, each)
             members = await self._add_learner(admin)
-        services.disable(services.ETCD)
+        await joining.greet_managers(self.files, map(learners.address_of, members))
+        etcd.stop(self.files)
         shutil.rmtree(etcd.DATA, ignore_errors=True)
         peers = {each.name or self.host: each.peer_urls[0] for each in members}
         text = etcd.settings(self.files, self.host, self.address, members=peers, is_first=False)
@@ -116,13 +115,13 @@ class NewManager:
             await starting.start_etcd(self.files, text)
         except MachineError:
             raise MachineError(
-                "etcd has not joined the other managers (see 'journalctl -u etcd'): allow TCP port "
-                f"{etcd.PEER_PORT} between all managers, which must reach {self.address} without a NAT, "
-                "then repeat this command"
+                "etcd has not joined the other managers (see 'journalctl -u plait-etcd'): allow TCP port "
+                f"{etcd.port(self.files) + 1} between all managers, which must reach {self.address} "
+                "without a NAT, then repeat this command"
             ) from None
 
     async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
-        own = etcd.url(self.address, etcd.PEER_PORT)
+        own = etcd.peer_url(self.files, self.address)
         try:
             return await _when_possible(lambda: admin.add_learner(own), _LEARNS_WITHIN_S)
         except StoreError:
@@ -136,7 +135,7 @@ class NewManager:
     async def _vote(self) -> None:
         # Only the leader promotes, because a follower does not answer a client that authenticates by
         # certificate (3.4).
-        *first, last = self._others() or [etcd.LOCAL]
+        *first, last = self._others() or [etcd.endpoint(self.files)]
         for manager in first:
             with suppress(StoreUnavailable):
                 return await self._vote_by(manager)
@@ -157,7 +156,9 @@ class NewManager:
 
     def _others(self) -> list[str]:
         """Return the etcd endpoints of the existing managers."""
-        return [etcd.endpoint(each) for each in options.managers(self.files) if each != self.address]
+        return [
+            etcd.endpoint(self.files, each) for each in options.managers(self.files) if each != self.address
+        ]
 
 
 async def unfinished_promotions(files: Files, *, besides: str = "") -> list[str]:
@@ -247,13 +248,20 @@ async def is_promotion_due(files: Files, secret: str) -> bool:
 def resign(files: Files) -> None:
     """Remove this host's manager services and files. The host stays a member."""
     services.disable(services.MANAGER)
-    etcd.stop()
+    etcd.stop(files)
     files.etcd_settings.unlink(missing_ok=True)
     files.administrator.remove()
     shutil.rmtree(files.etcd, ignore_errors=True)
     # The CA's key is removed last, because a repeated command recognizes a manager by it.
-    for key in (files.next_authority, files.authority.key):
+    for key in (files.recovery_plan, files.next_authority, files.authority.key):
         key.unlink(missing_ok=True)
+
+
+def step_down(files: Files) -> None:
+    """Like `resign`, but keep etcd's data, which may have changes that no other manager has."""
+    if files.is_manager:
+        etcd.set_aside(files)
+        resign(files)
 
 
 def _clients(members: Sequence[Member]) -> set[str]:
@@ -276,11 +284,10 @@ async def _oldest_version(files: Files, managers: Sequence[str]) -> str:
 
 def _check_version(of_cluster: str) -> None:
     """Raise MachineError if this host's etcd is older, because it could not read what the others write."""
-    told = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
-    own = re.search(r"\d+\.\d+", told)
-    if own is not None and _minor(own[0]) < _minor(of_cluster):
+    own = etcd.installed_version()
+    if own and _minor(own) < _minor(of_cluster):
         raise MachineError(
-            f"this host has etcd {own[0]}, but the cluster runs {of_cluster}: install {of_cluster} on this "
+            f"this host has etcd {own}, but the cluster runs {of_cluster}: install {of_cluster} on this "
             "host too"
         )
 

@@ -6,9 +6,21 @@ which loses no packet. etcd reloads certificates by itself, but reads the CAs on
 members restart one at a time.
 """
 
-from plait.cluster import certificates, etcd, join_protocol, joining, options, services, starting
+from contextlib import suppress
+
+from plait.cluster import (
+    certificates,
+    etcd,
+    join_protocol,
+    joining,
+    local_faults,
+    options,
+    returning,
+    services,
+    starting,
+)
 from plait.cluster.certificates import Identity
-from plait.cluster.files import Files, write
+from plait.cluster.files import Files, Paths, write
 from plait.cluster.join_protocol import (
     JOIN_PORT,
     Admitted,
@@ -21,7 +33,7 @@ from plait.cluster.join_protocol import (
 from plait.cluster.services import MachineError
 from plait.cluster.steps import carry_out
 from plait.store import keys
-from plait.store.api import ABSENT, Conflict, KeyAt, Put
+from plait.store.api import ABSENT, Conflict, KeyAt, Put, StoreError
 
 _RESTARTS_WITHIN_S = 60.0
 
@@ -29,10 +41,11 @@ _RESTARTS_WITHIN_S = 60.0
 async def renew(files: Files, now: float) -> None:
     """Renew whatever is due on this member. Raises NotAdmitted if no manager answers."""
     etcd.update_unit(files)
-    was_invalid = not certificates.is_valid(files.host.certificate.read_bytes(), now)
+    was_invalid = not _is_usable(files, files.host, now)
     if files.is_manager:
         sign_own(files, now)
-    elif was_invalid:
+    await returning.follow_recovery(files)
+    if not _is_usable(files, files.host, now):
         await _revive(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     told = await joining.ask_any(files, question, Admitted)
@@ -50,34 +63,60 @@ async def renew(files: Files, now: float) -> None:
         admitted = await joining.ask_any(files, question, Admitted)
         files.host.write(Identity(admitted.certificate.encode(), key))
     url = options.store_url(files, told.managers)
-    if options.change(files, {"store": url}) or is_due or is_new:
+    # A client that etcd refuses reads its certificate again by itself. That is the case at a boot, when a
+    # restart of the agent would fail the containers that Docker is starting.
+    if options.change(files, {"store": url}) or (is_due and not was_invalid) or is_new:
         services.restart_running(services.AGENT, services.API)
     await _follow_encryption(files, told.encryption)
 
 
 def sign_own(files: Files, now: float) -> None:
-    """Sign again each certificate of this manager that is not valid now. Raises MachineError."""
-    pairs = (each for each in (files.host, files.administrator, files.server) if each.certificate.exists())
-    invalid = [each for each in pairs if not certificates.is_valid(each.certificate.read_bytes(), now)]
-    if not invalid:
+    """Sign again each certificate of this manager that is damaged or not valid now. Raises MachineError."""
+    host = options.read(files)["host"]
+    names = {files.host: certificates.HOST + host}
+    if files.etcd_authorities.exists():
+        names |= {files.administrator: certificates.ADMINISTRATOR, files.server: certificates.MANAGER + host}
+    if not (invalid := [each for each in names if not _is_usable(files, each, now)]):
         return
-    signer = files.signer()
-    if not certificates.is_valid(signer.certificate, now):
-        raise MachineError(
-            "the cluster's CA is not valid at this time: set this host's clock, for example with "
-            "'timedatectl set-ntp true'"
-        )
+    signer = usable_signer(files, now)
+    address = local_faults.etcd_address(files.folder) or starting.LOOPBACK
     for pair in invalid:
-        own = pair.read()
-        name = certificates.common_name(own.certificate)
-        at = certificates.addresses(own.certificate) if pair == files.server else ()
-        pair.write(certificates.issue(signer, name, now=now, addresses=at, key=own.key))
+        at = starting.manager_addresses(address, options.managers(files)) if pair == files.server else ()
+        pair.write(certificates.issue(signer, names[pair], now=now, addresses=at, key=pair.key_or_new()))
     services.restart_running(services.MANAGER)
+
+
+def usable_signer(files: Files, now: float) -> Identity:
+    """Return this manager's CA. Raises MachineError if it is damaged, or not valid now."""
+    replace = "create another CA with 'plait cluster recover --force'"
+    with suppress(ValueError, IndexError, FileNotFoundError):
+        signer = files.signer()
+        if not certificates.is_valid(signer.certificate, now):
+            raise MachineError(
+                f"the cluster's CA is not valid now: set this host's clock; if it is right, {replace}"
+            )
+        if certificates.is_key_of(signer.key, signer.certificate):
+            return signer
+    raise MachineError(
+        f"{files.authority.key} is not the key of {files.authorities}: copy both from another manager, or "
+        f"{replace}"
+    )
+
+
+def _is_usable(files: Files, pair: Paths, now: float) -> bool:
+    with suppress(ValueError, FileNotFoundError):
+        own, trusted = pair.read(), certificates.each_of(files.authorities.read_text())
+        return (
+            certificates.is_valid(own.certificate, now)
+            and certificates.is_key_of(own.key, own.certificate)
+            and any(certificates.is_signed_by(own.certificate, each.encode()) for each in trusted)
+        )
+    return False
 
 
 async def _revive(files: Files) -> None:
     """Fetch a valid certificate for this member's present key."""
-    key = files.host.read().key
+    key = files.host.key_or_new()
     question = AskToRevive(str(options.read(files)["host"]), certificates.request(key).decode())
     told = await joining.ask_any(files, question, Admitted)
     files.host.write(Identity(told.certificate.encode(), key))
@@ -103,10 +142,20 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
         kept = server.key if certificates.is_signed_by(server.certificate, signing) else None
         own = certificates.addresses(server.certificate)[0]
         starting.issue_for_manager(files, str(options.read(files)["host"]), own, server_key=kept)
-    if files.etcd_authorities.read_text() != files.authorities.read_text() or etcd.admits_any_peer(files):
+    trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
+    if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):
         await _restart_etcd(files)
     if is_due or is_new:
         services.restart_running(services.MANAGER)
+
+
+async def _is_upgraded(files: Files) -> bool:
+    """Whether a package has brought another version than the one that Plait's own unit runs."""
+    if files.etcd_settings.exists() and etcd.service(files) == services.ETCD:
+        with suppress(StoreError):
+            async with etcd.administration(files, etcd.endpoint(files)) as admin:
+                return etcd.installed_version() not in ("", await admin.version())
+    return False
 
 
 async def _fetch_key(files: Files, signing: bytes) -> None:
@@ -130,13 +179,13 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
 
 async def _restart_etcd(files: Files) -> None:
     """Restart this manager's etcd to reload its files. If another is restarting, the next run does it."""
-    async with etcd.store(files) as store, etcd.administration(files, etcd.LOCAL) as admin:
+    async with etcd.store(files) as store, etcd.administration(files, etcd.endpoint(files)) as admin:
         lease = await store.grant(_RESTARTS_WITHIN_S)
         turn = keys.ETCD_RESTART
         if isinstance(await store.commit([KeyAt(turn, ABSENT)], [Put(turn, b"", lease)]), Conflict):
             return
         etcd.give_keys(files)
         etcd.limit_peers(files)
-        services.restart(services.ETCD)
-        await etcd.until_ready(admin)
+        services.restart(etcd.service(files))
+        await etcd.until_ready(files, admin)
         await store.revoke(lease)

@@ -1,5 +1,6 @@
 """systemd services and their packages. Each function raises MachineError with a one-line message."""
 
+import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -12,7 +13,9 @@ AGENT = "plait-agent.service"
 API = "plait-api.service"
 MANAGER = "plait-manager.service"
 RENEWAL = "plait-renew.timer"
-ETCD = "etcd.service"
+RENEWAL_RUN = "plait-renew.service"
+ETCD = "plait-etcd.service"
+DEBIANS_ETCD = "etcd.service"
 _DROP_INS = Path("/etc/systemd/system")
 
 
@@ -37,6 +40,16 @@ def disable(*units: str) -> None:
     present = [unit for unit in units if _is_known(unit)]
     if present:
         _systemctl("disable", "--quiet", "--now", *present)
+
+
+def stop(unit: str) -> None:
+    if _is_known(unit):
+        _systemctl("stop", unit)
+
+
+def begin(unit: str) -> None:
+    """Start a service, and don't wait for it."""
+    _systemctl("start", "--no-block", unit)
 
 
 def restart(*units: str) -> None:
@@ -118,6 +131,18 @@ def install(packages: Mapping[str, str]) -> None:
         raise MachineError(
             f"{', '.join(names)} can't be installed ({reason}): install it, then repeat this command"
         )
+
+
+def add_user(name: str) -> None:
+    """Create a system user for a service, unless it exists."""
+    with suppress(KeyError):
+        pwd.getpwnam(name)
+        return
+    command = ["useradd", "--system", "--home-dir=/nonexistent", "--shell=/usr/sbin/nologin", name]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        reason = " ".join(done.stderr.split())
+        raise MachineError(f"user {name} can't be created ({reason}): create it, then repeat this command")
 
 
 def has_module(name: str) -> bool:

@@ -4,8 +4,9 @@ A manager's certificate names several addresses: etcd refuses a peer whose conne
 does not name (`checkCertSAN` in listener_tls.go), and the kernel chooses that source, not etcd.
 """
 
+import shutil
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_interface
 from typing import Any
 
@@ -29,8 +30,13 @@ def before_etcd(files: Files, address: str) -> list[Step]:
         if lack := etcd.lack_of_room():
             raise MachineError(f"{lack}: free some disk space")
 
+    async def install() -> None:
+        with services.kept_off(services.DEBIANS_ETCD):
+            services.install({"etcd-server": "etcd"})
+
+    installed = Step("install etcd", lambda: shutil.which(etcd.program()) is not None, install)
     room = Step("check the free disk space for etcd", files.etcd_settings.exists, check)
-    return [check_address(address), room, _install("etcd", {"etcd-server": "etcd"})]
+    return [check_address(address), room, installed]
 
 
 def check_address(address: str) -> Step:
@@ -47,14 +53,11 @@ def install_wireguard() -> Step:
     packages = {"wireguard-tools": "wg", "nftables": "nft"}
     if not services.has_module("wireguard"):
         packages["wireguard-go"] = "wireguard-go"
-    return _install("WireGuard", packages)
 
-
-def _install(what: str, packages: Mapping[str, str]) -> Step:
     async def install() -> None:
         services.install(packages)
 
-    return Step(f"install {what}", lambda: not services.missing(packages), install)
+    return Step("install WireGuard", lambda: not services.missing(packages), install)
 
 
 def has_keys(files: Files, address: str) -> bool:
@@ -89,7 +92,7 @@ def issue_for_manager(files: Files, host: str, address: str, *, server_key: byte
 
 
 def has_etcd(files: Files, address: str) -> bool:
-    return local_faults.etcd_address(files.folder) == address and services.is_active(services.ETCD)
+    return local_faults.etcd_address(files.folder) == address and services.is_active(etcd.service(files))
 
 
 async def start_etcd(files: Files, settings: str) -> None:
@@ -100,8 +103,8 @@ async def start_etcd(files: Files, settings: str) -> None:
 
 async def until_etcd_answers(files: Files) -> None:
     """Wait until etcd answers. Raises MachineError."""
-    async with etcd.administration(files, etcd.LOCAL) as admin:
-        await etcd.until_ready(admin, has_ended=lambda: not services.is_active(services.ETCD))
+    async with etcd.administration(files, etcd.endpoint(files)) as admin:
+        await etcd.until_ready(files, admin, has_ended=lambda: not services.is_active(etcd.service(files)))
 
 
 def as_member(

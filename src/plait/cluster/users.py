@@ -44,7 +44,8 @@ class _Connection(NamedTuple):
 class RemovedHosts:
     """`etcd_port`: the port at which this manager's etcd serves hosts."""
 
-    def __init__(self, store: Store, *, etcd_port: int) -> None:
+    def __init__(self, store: Store, *, etcd_port: int, unit: str = "plait-etcd") -> None:
+        self._unit = unit
         self._store = store
         self._etcd_port = etcd_port
         self._remaining: dict[tuple[str, str], set[_Connection]] = {}
@@ -74,7 +75,7 @@ class RemovedHosts:
                     await self._report(host, min(remaining).etcd)
 
     async def _report(self, host: str, etcd: str) -> None:
-        text = f"the deleted host {host} can still read the store: run 'systemctl restart etcd' there"
+        text = f"the deleted host {host} can still read the store: run 'systemctl restart {self._unit}' there"
         report = ProblemReport(reporter="manager", problems=(Problem(kind="etcd", name=etcd, text=text),))
         lease = await self._store.grant(REPORT_TTL_S)
         await self._store.commit((), [Put(keys.problems(f"etcd/{etcd}/{host}"), encode(report), lease)])
@@ -92,10 +93,10 @@ class RemovedHosts:
 class Users:
     """The task that reconciles etcd's users. `etcd_port` is the client port of this manager's etcd."""
 
-    def __init__(self, store: Store, admin: EtcdAdmin, *, etcd_port: int) -> None:
+    def __init__(self, store: Store, admin: EtcdAdmin, *, etcd_port: int, unit: str = "plait-etcd") -> None:
         self._store = store
         self._admin = admin
-        self._removed = RemovedHosts(store, etcd_port=etcd_port)
+        self._removed = RemovedHosts(store, etcd_port=etcd_port, unit=unit)
         self._addresses: dict[str, str] = {}
         self._has_begun = False
         self._turn = asyncio.Lock()

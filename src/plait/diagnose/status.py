@@ -35,10 +35,12 @@ from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
 from plait.model.entities import Host, PortState, Problem
+from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import reread
 from plait.store.identity import HeldHost
+from plait.store.reads import readable
 from plait.store.shared_reads import SharedReads
 
 SETTLE_S = 3.0
@@ -174,6 +176,7 @@ class Overview(msgspec.Struct, frozen=True):
     """All hosts, the objects of features, and the numbers of floating IPs and published ports.
 
     `problems` are those of the store; `others` those of services, published ports and other programs.
+    `copies`: the hosts that have the state of a `plait cluster` on their disks.
     """
 
     hosts: tuple[HostOverview, ...]
@@ -182,6 +185,7 @@ class Overview(msgspec.Struct, frozen=True):
     published: int = 0
     of_features: tuple[ObjectOverview, ...] = ()
     others: tuple[Problem, ...] = ()
+    copies: tuple[str, ...] = ()
 
     @property
     def is_well(self) -> bool:
@@ -256,7 +260,16 @@ async def overview(store: Store) -> Overview:
         published=len(published.items),
         of_features=tuple(each for found in of_features for each in found),
         others=(*sorted(of_objects, key=_order), *of_admission, *reported),
+        copies=await _copies(shared, known),
     )
+
+
+async def _copies(store: Store, hosts: Iterable[HostState]) -> tuple[str, ...]:
+    """Return the managers, and the running hosts that keep a standby copy."""
+    members = list(readable(Admission, (await store.snapshot(keys.ADMITTED)).items))
+    reports = (await store.snapshot(keys.HOST_REPORTS)).items if members else {}
+    keepers = {each.host.name for each in hosts if each.health and keys.standby(each.host.name) in reports}
+    return tuple(sorted(each.host for each in members if each.is_manager or each.host in keepers))
 
 
 def overviews(store: Store) -> AsyncGenerator[Overview, None]:

@@ -15,7 +15,7 @@ from pathlib import Path
 from plait import features
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
-from plait.cluster.etcd import ETCD_PORT, PEER_PORT
+from plait.cluster import etcd
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor.facts import Facts, Finding, error
@@ -31,12 +31,15 @@ from plait.net.host_services import digest_of
 from plait.net.netlink import device_with_address
 from plait.reach.opening import Plane
 
-TO_MANAGERS = Opening("tcp", JOIN_PORT), Opening("tcp", ETCD_PORT)
-BETWEEN_MANAGERS = (Opening("tcp", PEER_PORT),)
-OF_MANAGERS = *TO_MANAGERS, *BETWEEN_MANAGERS
 RELAYS = Opening("udp", FIRST_RELAY_PORT, LAST_RELAY_PORT)
 OPEN = "plait cluster firewall"
 """The command that opens a host's firewall, or prints the commands."""
+
+
+def of_managers() -> list[Opening]:
+    """Return the ports of a manager. Only other managers need the last."""
+    port = etcd.port(Files())
+    return [Opening("tcp", each) for each in (JOIN_PORT, port, port + 1)]
 
 
 def between_hosts(config: Config, living: Collection[LiveHost]) -> list[Opening]:
@@ -54,7 +57,7 @@ def of_tunnel(tunnel: Tunnel) -> Opening:
 
 def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = False) -> Needs:
     """Return all that this host's own firewall must allow. Blocks."""
-    ports = [*between_hosts(config, living), *(OF_MANAGERS if is_manager else ())]
+    ports = [*between_hosts(config, living), *(of_managers() if is_manager else ())]
     ports += (each for openings in features.OPENINGS for each in openings(config))
     if config.encryption is Encryption.OFF:
         return on_underlay(config, ports)
@@ -100,7 +103,7 @@ async def lost_between_hosts(facts: Facts, problem: str, remedy: str, *ports: Op
             found = blocks(tables, on_underlay(facts.config, ports))
         # A new firewall spares the open connections to a manager, so its closed ports fail only at a restart.
         if found and Files().is_manager:
-            found += blocks(tables, on_underlay(facts.config, OF_MANAGERS))
+            found += blocks(tables, on_underlay(facts.config, of_managers()))
         return found
 
     return _finding(problem, remedy, await asyncio.to_thread(find))

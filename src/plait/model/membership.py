@@ -1,6 +1,9 @@
 """Records of the cluster's members, and of the tokens that admit them."""
 
+import re
 from typing import ClassVar
+
+import msgspec
 
 from plait.model import checks
 from plait.model.entities import Entity
@@ -59,3 +62,26 @@ class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
     authorities: tuple[str, ...]
     mesh_port: int | None = None
     mesh_network: str | None = None
+
+
+class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The last recovery of a cluster. `term` counts them.
+
+    `former_authorities`: the fingerprints of the CAs that the cluster had before. `source`, `revision` and
+    `digest` identify the copy that it used, unless the operator chose to lose changes. `lost`: the managers
+    that it shut out.
+    """
+
+    term: int = 0
+    former_authorities: tuple[str, ...] = ()
+    source: str | None = None
+    revision: int = 0
+    digest: str = ""
+    lost: tuple[str, ...] = ()
+
+
+def enforces_roles(version: str) -> bool:
+    """Whether this etcd has the fixes of GHSA-rfx7-8w68-q57q and GHSA-x35m-3gp4-4fh5."""
+    numbers = tuple(int(each) for each in re.findall(r"\d{1,9}", version)[:3])
+    first_fixed = ((3, 4, 44), (3, 5, 30), (3, 6, 11))
+    return numbers >= next((each for each in first_fixed if each[:2] == numbers[:2]), first_fixed[-1])

@@ -266,6 +266,12 @@ def states() -> dict[str, LinkState]:
     return dict(_state(body) for kind, body in found if kind == _RTM_NEWLINK)
 
 
+def mac(device: str) -> str:
+    """Return the MAC of a device here; "" if it has none. Raises OSError."""
+    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    return dict(attributes(body[_LINK.size :])).get(_IFLA_ADDRESS, b"").hex(":")
+
+
 def macs() -> set[str]:
     """Return the MACs of all devices here. Raises OSError."""
     found = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, _LINK.pack(0, 0, 0, 0, 0))

@@ -289,6 +289,9 @@ report = KeyPattern[str, str]("report/{host}/{subject}")
 """A host's report for a feature. Only that host writes it, and it lasts as long as the host is known."""
 HOST_REPORTS = report.prefix()
 
+standby = KeyPattern[str]("report/{host}/standby")
+"""Empty; a host writes it before each of its standby copies."""
+
 # -- Reports of hosts about their ports
 
 status = KeyPattern[str, str]("status/{host}/{port}")
@@ -355,6 +358,12 @@ CLUSTER = ROOT + "cluster/"
 """Only managers write here: all hosts may read it."""
 SETTINGS = CLUSTER + "settings"
 """The settings that a host needs to join."""
+
+RECOVERY = CLUSTER + "recovery"
+"""The last `plait cluster recover`."""
+
+etcd_version = KeyPattern[str]("cluster/etcd/{host}")
+"""The version of a manager's etcd, which newer servers report only to administrators."""
 
 permit = KeyPattern[str]("cluster/permit/{digest}")
 """A token by which hosts join, by a hash of its secret."""

@@ -121,7 +121,7 @@ def shell(servers: Servers, on_h1: str, commands: str) -> str:
 
 
 def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -> None:
-    """h1 is a manager, with the operator's own rule for TCP 2379. `rules` lists the saved rules."""
+    """h1 is a manager, with the operator's own rule for TCP 7954. `rules` lists the saved rules."""
     run, h1, h2 = partial(shell, servers, on_h1), servers.h1, servers.h2
     needed = (address_of(servers.lab, h1), 7947), (h1.address, 7950)
     run("mkdir -p /etc/plait/pki; touch /etc/plait/pki/ca.key")
@@ -133,7 +133,7 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
         opened = run("plait cluster firewall")
         assert [each for each in printed if each not in opened] == []
         assert "firewall drops" not in opened
-        assert "2379" not in "".join(printed)
+        assert "7954" not in "".join(printed)
         assert "open the firewall" not in run(f"{reload}; plait cluster firewall")
         for each in needed:
             soon(h2.namespace, *each)
@@ -143,7 +143,7 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
 
 
 def test_ufw_is_opened_for_the_cluster_and_closed_again(firewalled: tuple[Servers, str]) -> None:
-    shell(*firewalled, "ufw allow from 203.0.113.0/24 to any port 2379 proto tcp; ufw --force enable")
+    shell(*firewalled, "ufw allow from 203.0.113.0/24 to any port 7954 proto tcp; ufw --force enable")
     opens_and_closes(*firewalled, reload="ufw reload", rules="ufw show added")
 
 
@@ -156,7 +156,7 @@ def test_firewalld_is_opened_for_the_cluster_and_closed_again(
         "firewalld runs",
         timeout_s=60,
     )
-    shell(*firewalled, "firewall-cmd --permanent --add-port=2379/tcp; firewall-cmd --reload")
+    shell(*firewalled, "firewall-cmd --permanent --add-port=7954/tcp; firewall-cmd --reload")
     rules = (
         "for zone in public trusted; do firewall-cmd --permanent --zone=$zone --list-all | tail -n +2; done"
     )

@@ -14,6 +14,7 @@ from tests.lab.installed.conftest import ROOT, Machine, booted
 
 from plait.lab.waiting import wait_until
 
+UNIT = "/etc/systemd/system/plait-etcd.service"
 DROP_IN = "/etc/systemd/system/etcd.service.d/plait.conf"
 INIT = "plait cluster init --encryption off --no-docker --name h1"
 
@@ -27,12 +28,12 @@ start() {
     ! grep -qsx $1 /run/kills || { rm /run/kills; kill -KILL $PPID; exit; }
     ! runs $1 || return 0
     case $1 in
-    etcd.service) env $(grep -hsv '^#' /run/etcd.flags /etc/plait/etcd.env) etcd & ;;
+    *etcd.service) env $(grep -hsv '^#' /run/etcd.flags /etc/plait/etcd.env) etcd & ;;
     plait-manager.service) plait cluster serve & ;;
     *) return ;;
     esac &>>/run/$1.log </dev/null
     echo $! >/run/$1.pid
-    [ $1 = etcd.service ] || until ss -Hltn sport = :7950 | grep -q .; do runs $1 || exit 1; sleep 0.05; done
+    [[ $1 = *etcd* ]] || until ss -Hltn sport = :7950 | grep -q .; do runs $1 || exit 1; sleep 0.05; done
 }
 for unit in "${@:2}"; do
     case $1:$unit in
@@ -67,7 +68,7 @@ def boot(installed: Path) -> Iterator[Boot]:
             )
             first.shell(f"ip link set port{number} master switch up")
             machine.shell(f"""
-                mkdir -p /run/bin /run/systemd/system /etc/plait; rm -rf /var/lib/etcd/plait
+                mkdir -p /run/bin /run/systemd/system /etc/plait; rm -rf /var/lib/plait-etcd
                 echo ETCD_UNSAFE_NO_FSYNC=true >/run/etcd.flags
                 ip link set eth0 up; ip address add 192.0.2.{number}/24 dev eth0
             """)
@@ -82,6 +83,22 @@ def init(machine: Machine, *flags: str) -> str:
     """Return a token for managers."""
     machine.shell(f"{INIT} {' '.join(flags)}")
     return machine.shell("plait cluster token --manager -q").split()[0]
+
+
+def init_as_earlier_versions(machine: Machine) -> str:
+    """Like `init`, but with Debian's unit, folder and ports."""
+    token = init(machine, "--address 192.0.2.1")
+    machine.shell(f"""
+        member=$(plait cluster etcdctl member list | cut -d, -f1)
+        plait cluster etcdctl member update $member --peer-urls=https://192.0.2.1:2380
+        pid=$(cat /run/plait-etcd.service.pid); kill $pid; while kill -0 $pid; do sleep 0.1; done
+        rm -rf {UNIT} /var/lib/etcd/plait; mv /var/lib/plait-etcd/data /var/lib/etcd/plait
+        sed -i 's/:7954/:2379/g; s/:7955/:2380/g; s,plait-etcd/data,etcd/plait,' /etc/plait/*.{{env,toml}}
+        install -D /dev/null {DROP_IN}; plait cluster update-units
+        systemctl restart etcd.service plait-manager.service
+        plait cluster etcdctl endpoint health --dial-timeout 30s --command-timeout 30s
+    """)
+    return token
 
 
 def join(machine: Machine, name: str, token: str, *flags: str) -> str:
@@ -112,7 +129,7 @@ def change_address(machine: Machine, address: str) -> None:
 
 
 def close_peer_port(machine: Machine) -> None:
-    rule = "tcp dport 2380 reject with tcp reset"
+    rule = "tcp dport 7955 reject with tcp reset"
     machine.shell(
         f"nft 'add table ip test {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}'"
     )
@@ -126,16 +143,16 @@ def test_a_failed_promotion_blocks_no_other_one_and_a_second_address_works(boot:
     assert h1.path("/run/systemctl.log").read_text().count("start plait-agent") == 1
 
     close_peer_port(h2)
-    assert "allow TCP port 2380" in refusal(h2, f"plait cluster join {token} --no-docker --name h2")
+    assert "allow TCP port 7955" in refusal(h2, f"plait cluster join {token} --no-docker --name h2")
     assert members(h1) == {"h1": "192.0.2.11"}
-    assert not h2.path(DROP_IN).parent.exists()
+    assert not h2.path(UNIT).exists()
     assert "'plait cluster join' has not finished on this host" in warnings(h2)
 
     h2.shell(f"nft delete table ip test; plait cluster promote {token} --address 192.0.2.12")
     assert members(h2) == {"h1": "192.0.2.11", "h2": "192.0.2.12"}
     assert warnings(h2) == ""
     for each in (h1, h2):
-        assert "does not match" not in each.path("/run/etcd.service.log").read_text()
+        assert "does not match" not in each.path("/run/plait-etcd.service.log").read_text()
 
 
 @pytest.mark.slow
@@ -145,7 +162,7 @@ def test_the_learner_of_a_killed_promotion_is_reported_and_removed(boot: Boot) -
     h2.shell("ip address add 192.0.2.12/24 dev eth0")
 
     def kill_promotion() -> None:
-        h2.shell("echo etcd.service >/run/kills")
+        h2.shell("echo plait-etcd.service >/run/kills")
         said = h2.run("bash", "-c", f"plait cluster join {token} --no-docker --name h2 --address 192.0.2.12")
         assert members(h1) == {"h1": "192.0.2.1", "+": "192.0.2.12"}, said.stdout + said.stderr
 
@@ -175,14 +192,14 @@ def test_a_killed_init_is_reported_and_can_be_undone_or_repeated_at_another_addr
     assert "no device of this host has the address 192.0.2.9" in refusal(h1, f"{INIT} --address 192.0.2.9")
     assert h1.shell("ls -A /etc/plait") == ""
 
-    h1.run("bash", "-c", f"echo etcd.service >/run/kills; {INIT} --address 192.0.2.1")
+    h1.run("bash", "-c", f"echo plait-etcd.service >/run/kills; {INIT} --address 192.0.2.1")
     assert "'plait cluster init' has not finished on this host" in warnings(h1)
     assert "'plait cluster leave' first" in refusal(h1, f"sh {ROOT}/packaging/deb/prerm remove")
     h1.shell("plait cluster leave")
-    assert (h1.shell("ls -A /etc/plait"), h1.path(DROP_IN).exists(), warnings(h1)) == ("", False, "")
+    assert (h1.shell("ls -A /etc/plait"), h1.path(UNIT).exists(), warnings(h1)) == ("", False, "")
 
-    h1.run("bash", "-c", f"echo etcd.service >/run/kills; {INIT} --address 192.0.2.1")
-    h1.shell("systemctl start etcd.service; plait cluster etcdctl endpoint health --dial-timeout 30s")
+    h1.run("bash", "-c", f"echo plait-etcd.service >/run/kills; {INIT} --address 192.0.2.1")
+    h1.shell("systemctl start plait-etcd.service; plait cluster etcdctl endpoint health --dial-timeout 30s")
     change_address(h1, "192.0.2.7")
     init(h1, "--address 192.0.2.7")
     assert (members(h1), warnings(h1)) == ({"h1": "192.0.2.7"}, "")
@@ -196,7 +213,7 @@ def test_the_only_manager_moves_to_a_new_address_and_a_member_follows(boot: Boot
     h2.shell("plait network create web")
 
     change_address(h1, "192.0.2.7")
-    h1.shell("systemctl restart etcd.service")
+    h1.shell("systemctl restart plait-etcd.service")
     for command in ("status", "doctor membership"):
         assert "'plait cluster set-address'" in h1.shell(f"! plait {command}")
     assert "is a manager at 192.0.2.1" in refusal(h1, f"{INIT} --address 192.0.2.7")
@@ -218,13 +235,13 @@ def test_one_of_several_managers_moves_to_a_new_address(boot: Boot, count: int) 
     others[0].shell("plait cluster set-address; plait network create web")
     assert members(h1)["h2"] == "192.0.2.7"
     h1.shell("plait cluster renew; plait cluster etcdctl endpoint health --cluster")
-    assert "192.0.2.7:2379" in h1.path("/etc/plait/cluster.toml").read_text()
+    assert "192.0.2.7:7954" in h1.path("/etc/plait/cluster.toml").read_text()
 
 
 @pytest.mark.slow
 def test_an_upgrade_corrects_the_unit_of_an_etcd_that_has_failed_at_the_boot(boot: Boot) -> None:
     h1 = boot()
-    init(h1, "--address 192.0.2.1")
+    init_as_earlier_versions(h1)
     present = h1.path(DROP_IN).read_text()
     for command in (f"sh {ROOT}/packaging/deb/postinst configure 0.0.1", "plait cluster renew"):
         h1.path(DROP_IN).write_text("[Service]\nEnvironmentFile=-/etc/plait/etcd.env\n")

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from plait.cluster import files
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
+from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Put
 
@@ -73,3 +74,23 @@ def test_a_dead_host_is_deleted_by_force_with_its_containers_but_not_with_its_ma
     assert plait.ok("host", "delete", "h2", "--force").out == "host h2 deleted\n"
     assert (plait.ok("host", "list", "-q").out, plait.ok("port", "list", "-q").out) == ("", "vm\n")
     plait.ok("audit")
+
+
+@pytest.mark.parametrize(
+    ("version", "is_enforced"), [("3.4.23", False), ("3.5.16", False), ("3.5.30", True), ("3.7.0", True)]
+)
+def test_members_are_shown_as_limited_only_if_etcd_enforces_that(plait, version, is_enforced) -> None:
+    member = Admission(
+        host="h2",
+        public_key="00",
+        permit="",
+        address="192.0.2.2",
+        expires_at=0,
+        signed_by="",
+        is_limited=True,
+    )
+    for each in (member, replace(member, host="h1", is_manager=True)):
+        plait.put(Put(keys.admitted(each.host), encode(each)))
+    plait.put(Put(keys.etcd_version("h1"), version.encode()), Put(keys.etcd_version("h2"), b"3.4.0"))
+    rights = [each["rights"] for each in plait.ok("cluster", "status", "-o", "json").json]
+    assert rights == ["all", "limited" if is_enforced else f"not enforced by etcd {version}"]

@@ -16,7 +16,7 @@ from plait.net.firewall.openings import Opening
     ("tables", "is_manager", "allowed"),
     [
         (iptables(policy="DROP"), False, "allow UDP 7948 on"),
-        (iptables(policy="DROP"), True, "allow UDP 7948, TCP 7950, TCP 2379, TCP 2380 on"),
+        (iptables(policy="DROP"), True, "allow UDP 7948, TCP 7950, TCP 7954, TCP 7955 on"),
         (iptables(DROP), True, "allow UDP 7948 on"),
         (iptables("-A INPUT -p tcp -j DROP"), True, "ask the provider"),
     ],

@@ -131,13 +131,15 @@ class KnownStore:
 
         Raises StoreError.
         """
-        found = await store.get([*self._fence, keys.accepted(self._host)])
+        found = await store.get([*self._fence, keys.accepted(self._host), keys.SETTINGS])
         identity, accepted = identity_in(found), found.items.get(keys.accepted(self._host))
         needed_keys = self._needed_keys()
         if not needed_keys or (identity and accepted and accepted.value.decode() == identity.id):
             return found, sealed(identity)
         if self.known is not None:
-            return found, difference(self.known.here(self._host, self._boot), found)
+            # The etcd of a `plait cluster` loses no commit in a power cut, so its revisions outlast a boot.
+            boot = self.known.boot if keys.SETTINGS in found.items else self._boot
+            return found, difference(self.known.here(self._host, boot), found)
         for portion in portions(needed_keys):
             # Ids are random: a store that has one of them is the one that the view came from.
             if (await store.get(portion)).items:

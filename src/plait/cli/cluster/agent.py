@@ -49,6 +49,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     # The imports below are heavy: a wrong option is reported before them.
     from plait.agent import log
     from plait.agent.agent import run
+    from plait.doctor.member import wait_while_cloned
     from plait.features.encryption.membership import choose_vtep
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
@@ -58,6 +59,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
     try:
         address = _own_address(config)
+        asyncio.run(wait_while_cloned(config, address))
         begins_anew = asyncio.run(run(config, address, extensions, choose_vtep))
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
@@ -68,10 +70,11 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
 
 def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":
     """Return what is built on the agent: features, frontends, and the doctor's checks."""
+    from plait.doctor import member
     from plait.features import PARTS
     from plait.frontends.all import frontends
 
-    extensions: list[Extension] = [*PARTS, lambda driver: frontends(driver.site)]
+    extensions: list[Extension] = [*PARTS, lambda driver: frontends(driver.site), member.parts]
     if config.self_checks:
         from plait.doctor.self_checks import SelfChecks
 

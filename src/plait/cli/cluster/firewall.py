@@ -83,9 +83,8 @@ def say_ports(changes: Mapping[str, object]) -> None:
 
     config = options_with(changes)
     between_hosts = firewall.between_hosts(config, last_living(config.state_dir))
-    to, among, between = (
-        ", ".join(map(str, each)) for each in (firewall.TO_MANAGERS, firewall.BETWEEN_MANAGERS, between_hosts)
-    )
+    *to_managers, among = firewall.of_managers()
+    to, between = (", ".join(map(str, each)) for each in (to_managers, between_hosts))
     remark(
         f"Firewalls outside of the hosts, such as a provider's, must allow {to} to managers; "
         f"{among} between managers; {between} between all hosts."

@@ -2,6 +2,7 @@
 
 import os
 import time
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -184,7 +185,7 @@ def etcdctl(arguments: tuple[str, ...]) -> None:
     """Run etcdctl with ARGUMENTS as the administrator of this manager's etcd."""
     from plait.cluster import etcd
 
-    command = [*etcd.etcdctl(manager_files()), *arguments]
+    command = etcd.etcdctl(manager_files(), arguments)
     try:
         os.execvp(command[0], command)
     except FileNotFoundError:
@@ -207,18 +208,26 @@ def replace_authority(session: Session) -> None:
 @click.pass_obj
 def renew(session: Session) -> None:
     """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
+    from plait.cluster import local_faults
     from plait.cluster.files import Files
     from plait.cluster.renewal import renew as renew_files
 
-    run(renew_files(Files(), time.time()))
+    files = Files()
+    if fault := local_faults.clone_fault(files.folder):
+        raise click.ClickException(": ".join(fault))
+    with suppress(local_faults.Busy):  # The running command changes the same files.
+        if local_faults.unfinished(files.folder) != "recover":
+            run(renew_files(files, time.time()))
 
 
 @click.command(hidden=True)
 def serve() -> None:
     """Serve the requests of joining hosts. A systemd service runs this on each manager."""
     from plait.agent import log
-    from plait.cluster import etcd
+    from plait.cluster import etcd, upkeep
     from plait.cluster.admission_service import Manager
+    from plait.cluster.peer_port import PeerPort
+    from plait.tasks import until_one_ends
 
     interrupts.leave()
     log.configure()
@@ -226,7 +235,9 @@ def serve() -> None:
 
     async def work() -> None:
         async with etcd.store(files) as store, etcd.administration(files) as admin:
-            await Manager(files, store, admin).run()
+            peers = PeerPort(files)
+            manager = Manager(files, store, admin, etcd_port=etcd.port(files), on_manager=peers.admit)
+            await until_one_ends(manager.run(), peers.run(), upkeep.run(files, store))
 
     run(work())
 

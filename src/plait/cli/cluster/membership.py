@@ -1,11 +1,13 @@
 """`plait cluster`: its commands that add, move and remove this host, and the cleanup with the package."""
 
 import os
+from typing import TYPE_CHECKING
 
 import click
 
 from plait.cli.cluster import firewall, managers
 from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.recovery import recover
 from plait.cli.cluster.steps import (
     address_option,
     carry_out,
@@ -28,6 +30,10 @@ from plait.model import checks
 from plait.model.mesh import NEW_NETWORK
 from plait.operations.cluster.membership import encrypt, members
 from plait.operations.results import named
+
+if TYPE_CHECKING:
+    from plait.cluster.files import Files
+    from plait.cluster.steps import Step
 
 _no_docker = click.option(
     "--no-docker",
@@ -129,31 +135,45 @@ def join(
 ) -> None:
     """Join this host to a cluster, with a TOKEN from 'plait cluster token' on a manager.
 
-    After 'plait cluster set-address' on the only manager, run this again on each member: it learns the new
-    address from TOKEN.
+    On a member, this follows the manager of TOKEN and keeps all endpoints: run it after 'plait cluster
+    recover', or after 'set-address' on the only manager. On a clone of a host's disk, it creates a new host.
     """
     from plait.cli.cluster import mesh_options
-    from plait.cluster import docker, joining, options, starting, tokens
-    from plait.cluster.address_change import follow_managers
+    from plait.cluster import (
+        docker,
+        join_protocol,
+        joining,
+        local_faults,
+        options,
+        returning,
+        starting,
+        tokens,
+    )
+    from plait.cluster.admission import check_name
     from plait.cluster.files import Files
     from plait.cluster.managing import NewManager, is_promotion_due
+    from plait.cluster.standby import Copies
 
     address = address and str(checks.ip(address))
     files, host, read = Files(), name or hostname(), tokens.parse(token)
-    if files.is_member and not joining.is_of(files, read):
-        raise click.ClickException(
-            "this host is a member of another cluster: run 'plait cluster leave' first"
-        )
     if files.is_manager and not files.is_member:
         raise click.ClickException(
             "'plait cluster init' has not finished on this host: run 'plait cluster leave' first"
         )
     check_machine()
     with running(files, "join", is_dry=is_dry):
-        if files.is_member:
+        if is_clone := files.is_member and local_faults.clone_fault(files.folder):
+            if host == member_name(files):
+                raise click.ClickException(f"this machine is a clone of host {host!r}: choose a new --name")
+            check_name(host)
+            run(join_protocol.authority(read))
+            carry_out([_forget_original(files)], is_dry=is_dry)
+        if files.is_member and not is_clone:
             if not is_dry:
-                run(follow_managers(files, read))
-            host, may_manage = member_name(files), run(is_promotion_due(files, read.secret))
+                run(returning.return_to(files, read, Copies(options_with({}).state_dir), say))
+            host, may_manage = member_name(files), False
+            if joining.is_of(files, read):  # A dry run has not followed a new CA.
+                may_manage = run(is_promotion_due(files, read.secret))
             carry_out([starting.start_agent()], is_dry=is_dry)
         else:
             say(f"{'would ' if is_dry else ''}ask {read.address} to admit host {host!r}")
@@ -177,6 +197,14 @@ def join(
             own = manager_address(files, address, options.read(files)["store"])
             carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
     session.send(named({"name": host}))
+
+
+def _forget_original(files: "Files") -> "Step":
+    from plait.cli.cluster.removal import leave_mesh
+    from plait.cluster.leaving import forget_original
+
+    config = options_with({})
+    return forget_original(files, config.state_dir, leave_mesh=lambda: leave_mesh(config))
 
 
 @local_command("plait cluster set-address 192.0.2.7", name="set-address")
@@ -224,7 +252,10 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
     with refusals():
         unfinished = local_faults.unfinished(files.folder)
     stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
-    if files.is_member:
+    data = etcd.data(files)
+    if files.is_member and local_faults.clone_fault(files.folder):
+        name, steps = hostname(), [_forget_original(files)]
+    elif files.is_member:
         name, options = member_name(files), options_with({})
         steps = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options)).steps()
     elif unfinished:
@@ -237,8 +268,9 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
         raise click.ClickException("this host is not a member of a cluster")
     with running(files, "leave", is_dry=is_dry):
         carry_out([*steps, *docker.undo_steps(say)], is_dry=is_dry)
-    if not stays and not is_dry and os.path.exists(etcd.DATA):
-        stays = f"etcd's data, which the next 'plait cluster init' would use: 'rm -r {etcd.DATA}' removes it"
+    if not stays and not is_dry and os.path.exists(data):
+        stays = f"etcd's data, which may be the store's only copy, in {data}"
+        stays += "; the next 'plait cluster init' would use it" if data == etcd.DATA else ""
     if stays:
         say(f"stays: {stays}")
     session.send(named({"name": name}))
@@ -259,7 +291,7 @@ def uninstall() -> None:
 
 
 _COMMANDS = (
-    *(init, join, managers.token, members, set_address),
+    *(init, join, managers.token, members, set_address, recover),
     *(managers.promote, managers.demote, managers.etcdctl, managers.replace_authority),
     *(encrypt, firewall.firewall, leave, uninstall),
     *(managers.renew, managers.serve, managers.update_units),

@@ -46,6 +46,8 @@ def running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
     """Record `command` as unfinished until the block succeeds, and refuse a second command meanwhile."""
     from plait.cluster import local_faults
 
+    if command in ("init", "promote", "demote") and (fault := local_faults.clone_fault(files.folder)):
+        raise click.ClickException(": ".join(fault))
     with refusals(), nullcontext() if is_dry else local_faults.running(files.folder, command):
         yield
 

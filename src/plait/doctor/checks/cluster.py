@@ -15,9 +15,9 @@ from cryptography import x509
 
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
-from plait.cluster import local_faults, managing, options
+from plait.cluster import etcd, local_faults, managing, options, services
 from plait.cluster.certificates import DAY_S, each_of, is_signed_by
-from plait.cluster.files import Files, Paths
+from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor import firewall
 from plait.doctor.facts import Facts, Finding, Results, advice, error, opened_store, warning
@@ -33,7 +33,8 @@ from plait.store.open import without_password
 _WARN_DAYS = 21
 """Members renew with 30 days left. A certificate of a shorter life is reported in its last quarter."""
 _RENEW = "'plait cluster renew', and check that plait-renew.timer runs"
-_JOIN_AGAIN = "'plait cluster leave --force', delete this host on a manager, and join again"
+_JOIN_AGAIN = "'plait cluster join TOKEN', with a token from 'plait cluster token' on a manager"
+_NEW_CA = "'plait cluster replace-authority' while the store answers, or else 'plait cluster recover --force'"
 
 _CONNECT_S = 4.0
 _AT_ONCE = 256
@@ -56,14 +57,14 @@ async def certificates(facts: Facts) -> Results:
 
 def member_files(config: Config) -> Files | None:
     """Return the files of `plait cluster`; None on a host that is no member."""
-    certificate = Path(_url_options(config).get("cert", ""))
-    files = Files(certificate.parent.parent)
-    return files if files.host.certificate == certificate and files.is_member else None
+    return of_store(config.store)
 
 
 def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
     """Yield the problems of a certificate and its key; `files`: of the cluster that has issued it."""
-    name, replace = pair.certificate, _JOIN_AGAIN if files else "have a new certificate issued"
+    name, renew, replace = pair.certificate, _RENEW, _RENEW if files and files.is_manager else _JOIN_AGAIN
+    if files is None or pair == files.authority:
+        renew = replace = _NEW_CA if files else "have a new certificate issued"
     try:
         load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), name, pair.key)
         pem, _ = read_key_pair(name, pair.key)
@@ -76,7 +77,6 @@ def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
         yield error(f"{name} can't be used ({failure})", f"restore the file, or {replace}")
         return
     begins, ends = found.not_valid_before_utc, found.not_valid_after_utc
-    renew = _RENEW if files else replace
     if now > ends.timestamp():
         yield error(f"{name} expired at {_text(ends)}", f"if this host's clock is right, {renew}")
     elif now < begins.timestamp():
@@ -185,10 +185,13 @@ async def store(facts: Facts) -> Results:
         port = urlsplit(url).netloc.rpartition(":")[2]
         problem = f"{url} gives no answer ({facts.cluster})"
         remedy = "start the store, or correct option store"
-        if member_files(facts.config):
+        if files := member_files(facts.config):
+            is_own = etcd.service(files) == services.ETCD if files.is_manager else port == str(etcd.OWN_PORT)
+            unit = "plait-etcd" if is_own else "etcd"
             remedy = (
-                f"run 'systemctl start etcd' and '{firewall.OPEN}' on the managers; "
-                "'journalctl -u etcd' there shows why etcd stopped"
+                f"run 'systemctl start {unit}' and '{firewall.OPEN}' on the managers; "
+                f"'journalctl -u {unit}' there shows why etcd stopped; if they or their data are lost for "
+                "good, run 'plait cluster recover'"
             )
         yield (
             await firewall.lost_to_server(facts, problem, remedy, int(port))

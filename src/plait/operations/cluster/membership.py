@@ -13,7 +13,7 @@ import click
 from plait.intent import Intent
 from plait.intent.cluster.host_states import Pool, host_states, read_hosts, read_pool
 from plait.model.codec import decode
-from plait.model.membership import Admission
+from plait.model.membership import Admission, enforces_roles
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import Context, agent_socket, names_of, operation
 from plait.operations.results import Columns, Result, tabulated
@@ -61,19 +61,32 @@ async def members(listed: Listing) -> Result[list[AdmittedRow]]:
         else:
             hosts = [each for each, _ in await read_hosts(intent.store, [each.host for each in members])]
         alive = {each.host.name for each in hosts if each.alive}
-        return [_row(each, alive) for each in members]
+        weak = await _weak_etcd(intent.store)
+        return [_row(each, alive, weak) for each in members]
 
     return await listed.read(find, lambda walk: walk.records(Admission, keys.ADMITTED), rows)
 
 
-def _row(admission: Admission, alive: set[str]) -> AdmittedRow:
+async def _weak_etcd(store: Reader) -> str:
+    """Return the version of a manager's etcd that does not enforce roles; "" if none is known."""
+    prefix = keys.etcd_version.prefix()
+    for key, item in (await store.snapshot(prefix)).items.items():
+        if not enforces_roles(version := item.value.decode(errors="replace")):
+            own = (await store.get([keys.admitted(key.removeprefix(prefix))])).items.values()
+            if any(decode(Admission, each.value).is_manager for each in own):
+                return version
+    return ""
+
+
+def _row(admission: Admission, alive: set[str], weak_etcd: str) -> AdmittedRow:
+    limited = f"not enforced by etcd {weak_etcd}" if weak_etcd else "limited"
     return {
         "name": admission.host,
         "role": "manager" if admission.is_manager else "host",
         "state": "alive" if admission.host in alive else "dead",
         "address": admission.address,
         "certificate": time.strftime("until %Y-%m-%d", time.gmtime(admission.expires_at)),
-        "rights": "all" if admission.is_manager else "limited" if admission.is_limited else "not limited",
+        "rights": "all" if admission.is_manager else limited if admission.is_limited else "not limited",
     }
 
 

@@ -254,6 +254,7 @@ def _findings(seen: Overview) -> Iterator[str]:
             )
     yield from _problems(seen)
     yield from _lacking(seen)
+    yield from _backups(seen)
     yield from _pairs(seen)
     ports, up = sum(host.ports for host in seen.hosts), sum(host.up for host in seen.hosts)
     alive = sum(host.state.alive for host in seen.hosts)
@@ -273,6 +274,17 @@ def _problems(seen: Overview) -> Iterator[str]:
         yield from map(line_of, problems[:PROBLEMS_SHOWN])
         if more := len(problems[PROBLEMS_SHOWN:]):
             yield f"{kind}: {counted(more, 'more problem')} ('plait status -o json' lists all)"
+
+
+def _backups(seen: Overview) -> Iterator[str]:
+    """Warn of a state that one disk could lose. The verdict stays well, because all objects are in force."""
+    if seen.copies and any(host.held and not host.held.is_by_seal for host in seen.hosts):
+        yield "to keep the changes that this store lacks, run 'plait cluster recover' on a held host instead"
+    elif len(seen.copies) == 1:
+        yield (
+            f"warning: only {seen.copies[0]} has the cluster's current state: run a second host, or copy "
+            "/var/lib/plait/standby to another machine"
+        )
 
 
 def _lacking(seen: Overview) -> Iterator[str]:

@@ -4,10 +4,13 @@ etcd takes the common name of a client's certificate for its user (etcd's guide,
 """
 
 from collections.abc import Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 
-from plait.store.etcd.client import MEMBERS, STATUS, USERS, EtcdClient, Method, Tls
+from plait.store.etcd.client import ALARM, COMPACT, MEMBERS, STATUS, USERS, EtcdClient, Method, Tls
+from plait.store.etcd.condition import Database, EtcdCondition
 from plait.store.etcd.pb import etcd_pb2 as pb
+from plait.store.etcd.quiet_grpc import grpc
 
 ROOT = "root"
 """The user and role that etcd requires before any others."""
@@ -16,6 +19,9 @@ _ADD = Method("/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberA
 _UPDATE = Method("/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MembersResponse)
 _REMOVE = Method("/etcdserverpb.Cluster/MemberRemove", pb.MemberRemoveRequest, pb.MembersResponse)
 _PROMOTE = Method("/etcdserverpb.Cluster/MemberPromote", pb.MemberPromoteRequest, pb.MembersResponse)
+_DEFRAGMENT = Method("/etcdserverpb.Maintenance/Defragment", pb.StatusRequest, pb.CompactionResponse)
+"""Its own messages have the same fields as these: none, and a header."""
+_SHRINKS_WITHIN_S = 120.0
 _ENABLE = Method("/etcdserverpb.Auth/AuthEnable", pb.AuthRequest, pb.AuthResponse)
 _ADD_USER = Method("/etcdserverpb.Auth/UserAdd", pb.AuthUserAddRequest, pb.AuthResponse)
 _DELETE_USER = Method("/etcdserverpb.Auth/UserDelete", pb.AuthUserDeleteRequest, pb.AuthResponse)
@@ -63,6 +69,30 @@ class EtcdAdmin:
     async def version(self) -> str:
         """Return the version of one of the servers."""
         return (await self._client.ask(STATUS, pb.StatusRequest())).version
+
+    async def database(self) -> Database:
+        """Return the sizes of the first server's file."""
+        return await EtcdCondition(self._client).database(self._client.members(timeout_s=5.0)[0])
+
+    async def shrink(self) -> None:
+        """Discard all history, and defragment the first server, which answers no request meanwhile."""
+        server = self._client.members(timeout_s=_SHRINKS_WITHIN_S)[0]
+        try:
+            revision = (await server.ask(STATUS, pb.StatusRequest())).header.revision
+            with suppress(grpc.aio.AioRpcError):  # The history is compacted already.
+                await server.ask(COMPACT, pb.CompactionRequest(revision=revision, physical=True))
+            await server.ask_once(_DEFRAGMENT, pb.StatusRequest())
+        finally:
+            await server.close()
+
+    async def allow_writes(self) -> None:
+        """End all alarms for a lack of space. A member that still lacks it raises its alarm again."""
+        for each in (await self._client.ask(ALARM, pb.AlarmRequest())).alarms:
+            if each.alarm == pb.NOSPACE:
+                ended = pb.AlarmRequest(
+                    action=pb.AlarmRequest.DEACTIVATE, memberID=each.memberID, alarm=each.alarm
+                )
+                await self._client.ask(ALARM, ended)
 
     async def add_learner(self, peer_url: str) -> list[Member]:
         """Announce a member that takes part in no vote until `promote`; returns all."""

@@ -1,7 +1,8 @@
 """The condition of an etcd cluster: alarms, databases that are nearly full, members that don't answer.
 
 A quota limits the size of the database file. Compacted history leaves free pages in the file, which are used
-again. Only defragmentation makes the file smaller, and it blocks the member: so Plait never does it.
+again. Only defragmentation makes the file smaller, and it blocks the member: so only the managers of a
+`plait cluster` do it, to their own etcd.
 """
 
 import asyncio
@@ -91,7 +92,7 @@ class EtcdCondition:
         """Whether half of its quota is in use at one of the members."""
         for member in self._client.members(timeout_s=TIMEOUT_S):
             with suppress(StoreError):
-                if (await self._database(member)).is_crowded:
+                if (await self.database(member)).is_crowded:
                     # An operator may raise them.
                     self._quotas.clear()
                     return True
@@ -100,7 +101,7 @@ class EtcdCondition:
     async def _problem(self, member: EtcdClient) -> str | None:
         (address,) = member.addresses
         try:
-            problem = (await self._database(member)).problem
+            problem = (await self.database(member)).problem
         except StoreUnavailable as error:
             return str(error)
         except StoreError:
@@ -108,7 +109,7 @@ class EtcdCondition:
             return None
         return None if problem is None else f"etcd {address}: {problem}"
 
-    async def _database(self, member: EtcdClient) -> Database:
+    async def database(self, member: EtcdClient) -> Database:
         """Raises StoreError. Closes `member`."""
         (address,) = member.addresses
         try:

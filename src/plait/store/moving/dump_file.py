@@ -42,7 +42,7 @@ class _Line(msgspec.Struct, omit_defaults=True):
 
 
 def encode(dump: Dump) -> bytes:
-    header = _Header(VERSION, dump.store, len(dump.records), _digest(dump.records))
+    header = _Header(VERSION, dump.store, len(dump.records), digest_of(dump.records))
     return msgspec.json.Encoder().encode_lines(
         [header, *(_line(*each) for each in sorted(dump.records.items()))]
     )
@@ -68,7 +68,7 @@ def decode(data: bytes, name: str) -> Dump:
     records = {line.key: line.base64 or line.text.encode() for line in lines}
     if len(records) != header.records:
         raise refusal(f"has {len(records)} of {header.records} records")
-    if _digest(records) != header.sha256:
+    if digest_of(records) != header.sha256:
         raise refusal("does not match its digest")
     for key, value in records.items():
         if not _can_be_loaded(key, value):
@@ -91,7 +91,7 @@ def _line(key: str, value: bytes) -> _Line:
         return _Line(key, base64=value)
 
 
-def _digest(records: Records) -> str:
+def digest_of(records: Records) -> str:
     digest = hashlib.sha256()
     for key, value in sorted(records.items()):
         digest.update(b"%b\0%d\0%b" % (key.encode(), len(value), value))

@@ -12,7 +12,7 @@ Records = Mapping[str, bytes]
 _OF_ONE_STORE = tuple(kind.prefix for kind in kinds_with(LOCAL))
 """Fences, the membership in an etcd that `plait cluster` runs, and records under leases: a snapshot does not
 show leases, and a copy without one would stay for ever."""
-_OF_JOINED_HOSTS = (keys.MESH, keys.MESH_ADDRESSES, keys.GOSSIP_KEYS)
+OF_JOINED_HOSTS = (keys.MESH, keys.MESH_ADDRESSES, keys.GOSSIP_KEYS)
 """A target that `plait cluster` runs keeps its own."""
 MERGED = (keys.INVENTORY, keys.API_TOKENS)
 """Every target keeps its own, and gets the others."""
@@ -49,7 +49,7 @@ def delta(desired: Records, target: Snapshot) -> list[Write]:
     """Return the writes after which `target` has the `desired` records."""
     actual = portable(target)
     kept = {key for key in actual if key.startswith(MERGED)}
-    untouched = _OF_JOINED_HOSTS if keys.SETTINGS in target.items else ()
+    untouched = OF_JOINED_HOSTS if keys.SETTINGS in target.items else ()
     writes: list[Write] = [Delete(key) for key in actual if key not in desired]
     writes += [Put(key, value) for key, value in desired.items() if actual.get(key) != value]
     return [write for write in writes if write.key not in kept and not write.key.startswith(untouched)]

@@ -1,0 +1,100 @@
+"""`plait cluster recover`."""
+
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from plait.cli.cluster import firewall, steps
+from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.steps import carry_out, run, say
+from plait.cli.commands import local_command
+from plait.cli.session import Session
+
+if TYPE_CHECKING:
+    from plait.cluster.recovery_plan import Plan
+
+
+@local_command("plait cluster recover", "plait cluster recover --from daily.dump --dry-run")
+@click.option(
+    "--from",
+    "file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="A standby copy or a dump [default: this host's current standby copy].",
+)
+@click.option("--force", is_flag=True, help="Recover even if the store or another manager answers.")
+@steps.name_option
+@steps.address_option
+@firewall.no_firewall
+@steps.dry_run_option
+def recover(
+    session: Session,
+    file: Path | None,
+    force: bool,
+    name: str | None,
+    address: str | None,
+    leaves_firewall: bool,
+    is_dry: bool,
+) -> None:
+    """Make this host the only manager, after most managers or their data were lost for good.
+
+    Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
+    answer are deleted with their containers' ports, and can join again.
+    """
+    from plait.cluster import docker, local_faults, options, recovering, recovery_plan, renewal, services
+    from plait.cluster.admission import check_name
+    from plait.cluster.files import Files
+    from plait.cluster.standby import Copies
+    from plait.net.netlink import device_with_address
+
+    steps.check_machine()
+    files, copies = Files(), Copies(steps.options_with({}).state_dir)
+    chosen = options.read(files)
+    check_name(host := chosen.get("host") or name or steps.hostname())
+    if name not in (None, host):
+        raise click.ClickException(f"this host is the member {host!r}: leave out --name {name}")
+    if files.is_member and files.is_manager and not is_dry:
+        # With expired certificates, a healthy store would seem lost.
+        with steps.refusals(), suppress(services.MachineError):
+            renewal.sign_own(files, time.time())
+    with steps.running(files, "recover", is_dry=is_dry):
+        if (plan := None if force else recovering.unfinished_plan(files)) is not None:
+            say("resume the unfinished recovery with its options; --force begins another")
+        else:
+            copy = recovery_plan.choose_copy(files, copies, file)
+            former = local_faults.etcd_address(files.folder) or chosen.get("underlay_address")
+            kept = former if former and device_with_address(former) else None
+            own = steps.own_address(address or kept, session.store_url)
+            say("check that the managers are lost")
+            plan = run(
+                recovery_plan.decide(
+                    files, copy, host=host, address=own, is_forced=force, is_own_copy=not file
+                )
+            )
+        _describe(plan)
+        carry_out(recovering.Recoverer(files, plan).steps(), is_dry=is_dry)
+        if not chosen:
+            carry_out(docker.setup_steps(say), is_dry=is_dry)
+        firewall.open_for({}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
+        if is_dry:
+            return
+        services.restart_running(services.API)
+        if file is not None and file.resolve() == copies.newer.resolve():
+            copies.set_aside(copies.newer)
+        if not plan.has_new_ca and not force:
+            say("Hosts that know this manager follow by themselves. The others need this command:")
+        invite(session, plan.address, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+    files.recovery_plan.unlink()
+
+
+def _describe(plan: "Plan") -> None:
+    made_at = plan.copy.origin.made_at
+    when = (
+        time.strftime(", and was written at %Y-%m-%d %H:%M:%S %Z", time.localtime(made_at)) if made_at else ""
+    )
+    say(f"the copy has {len(plan.copy.records)} records{when}")
+    for host in plan.recovery.lost:
+        fate = "does not answer, and is deleted" if host in plan.dead else "is shut out until it joins"
+        say(f"the manager {host} {fate}")

@@ -1,0 +1,67 @@
+"""A filter that closes the peer port of this manager's etcd to all addresses but those of managers.
+
+The kernel chooses the source of a manager's connections, and a new or moved manager is in no list yet. So a
+manager also proves its source by a request with its certificate, which needs no quorum, and which each
+renewal repeats. A cluster at etcd's usual ports has no filter, because earlier versions send no such request.
+"""
+
+import asyncio
+import time
+from ipaddress import ip_address
+
+import structlog
+
+from plait.cluster import etcd, options
+from plait.cluster.files import Files
+from plait.net import namespaces
+
+log = structlog.get_logger("plait.manager")
+
+REMEMBER_S = 3600.0
+WRITE_EVERY_S = 60.0
+"""A reload of the host's firewall may remove the table."""
+_TABLE = """
+add table inet plait_etcd
+delete table inet plait_etcd
+table inet plait_etcd {{
+    chain input {{
+        type filter hook input priority filter
+        {accepted}
+        tcp dport {port} tcp flags syn drop
+    }}
+}}
+"""
+
+
+class PeerPort:
+    """The filter. The service's unit removes it."""
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+        self._proven_at: dict[str, float] = {}
+        self._problem = ""
+
+    def admit(self, address: str) -> None:
+        """Open the port to a manager, before this returns."""
+        self._proven_at[address.partition("%")[0]] = time.monotonic()
+        self._write()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            self._write()
+            await asyncio.sleep(WRITE_EVERY_S)
+
+    def _write(self) -> None:
+        if etcd.port(self._files) != etcd.OWN_PORT:
+            return
+        port, oldest = etcd.OWN_PORT + 1, time.monotonic() - REMEMBER_S
+        self._proven_at = {address: at for address, at in self._proven_at.items() if at > oldest}
+        managers = map(ip_address, sorted({*self._proven_at, *options.managers(self._files)}))
+        rules = (f"ip{'6' * (each.version == 6)} saddr {each} tcp dport {port} accept" for each in managers)
+        try:
+            namespaces.run("nft", "-f", "-", lines=_TABLE.format(accepted="\n".join(rules), port=port))
+        except (namespaces.NamespaceUnusable, OSError) as error:
+            if self._problem != str(error):
+                log.warning("etcd's peer port can't be filtered", reason=str(error))
+            self._problem = str(error)

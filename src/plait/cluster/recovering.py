@@ -1,0 +1,138 @@
+"""`plait cluster recover`: make this host the only manager, with a new etcd that is filled from a copy.
+
+Rule 1: the plan is on disk before anything changes, and a repeated command carries out the same plan.
+Rule 2: etcd serves only loopback until it is complete and has its users.
+Rule 3: a store that hosts may have used is never filled again.
+"""
+
+import re
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.cluster import bootstrap, certificates, etcd, machine, options, services, starting
+from plait.cluster.files import Files, write
+from plait.cluster.recovery_plan import Plan, members
+from plait.cluster.steps import Step
+from plait.cluster.users import Users
+from plait.intent.cluster.hosts import Hosts
+from plait.intent.cluster.mesh import leave_mesh
+from plait.intent.cluster.silent_hosts import note_silence
+from plait.intent.errors import InUse, NotFound
+from plait.model.codec import encode
+from plait.store import keys
+from plait.store.api import Delete, Put, Store
+from plait.store.identity import StoreIdentity
+from plait.store.moving.records import commits
+
+
+def unfinished_plan(files: Files) -> Plan | None:
+    with suppress(FileNotFoundError, msgspec.DecodeError):
+        return msgspec.json.decode(files.recovery_plan.read_bytes(), type=Plan)
+    return None
+
+
+@dataclass(slots=True)
+class Recoverer:
+    """The steps of a plan. The caller removes its file at the end."""
+
+    files: Files
+    plan: Plan
+
+    def steps(self) -> list[Step]:
+        files, plan = self.files, self.plan
+        own, settings = etcd.endpoint(files, plan.address), plan.settings
+        works = {
+            "set aside the data of this host's etcd, if it has any": self._set_aside,
+            f"sign a manager's certificates with {'a new' if plan.has_new_ca else 'the'} CA": self._sign,
+            "fill a new etcd from the copy": self._fill,
+        }
+        # A member keeps its options, because it may be at another stage of `plait cluster encrypt`.
+        mesh = options.MeshOptions(settings.mesh_port, settings.mesh_network)
+        encryption = options.read(files).get("encryption", settings.encryption)
+        named = plan.address if "underlay_address" in options.read(files) else None
+        *configure, start_agent = starting.as_member(files, plan.host, [own], encryption, named, mesh=mesh)
+        return [
+            *starting.before_etcd(files, plan.address),
+            *(Step(what, lambda: self.plan.is_filled, work) for what, work in works.items()),
+            Step(f"start etcd with TLS at {own}", lambda: False, self._open),
+            *configure,
+            starting.as_manager(),
+            start_agent,
+        ]
+
+    def _save(self) -> None:
+        write(self.files.recovery_plan, msgspec.json.encode(self.plan), mode=0o600)
+
+    async def _set_aside(self) -> None:
+        self._save()
+        services.stop(services.RENEWAL_RUN)
+        services.disable(services.MANAGER)
+        settings = self.files.etcd_settings
+        if settings.exists() and self.plan.identity in settings.read_text():
+            etcd.stop(self.files)  # An interrupted attempt has half filled it.
+        else:
+            etcd.set_aside(self.files)
+
+    async def _sign(self) -> None:
+        files, plan = self.files, self.plan
+        files.authority.write(certificates.Identity("".join(plan.authorities).encode(), plan.key))
+        files.next_authority.unlink(missing_ok=True)
+        starting.issue_for_manager(files, plan.host, plan.address)
+        files.host.write(certificates.issue(files.signer(), certificates.HOST + plan.host, now=time.time()))
+        files.note_recovery(plan.recovery)
+        machine.forget(files.folder)
+
+    def _settings(self) -> str:
+        peers = {self.plan.host: etcd.peer_url(self.files, self.plan.address)}
+        text = etcd.settings(self.files, self.plan.host, self.plan.address, members=peers, is_first=True)
+        # The token changes the id of etcd's cluster, so that it refuses its former peers.
+        return f"{text}ETCD_INITIAL_CLUSTER_TOKEN={self.plan.identity}\n"
+
+    async def _fill(self) -> None:
+        files, local = self.files, etcd.endpoint(self.files)
+        await starting.start_etcd(files, re.sub("(?<=LISTEN_CLIENT_URLS=).*,", "", self._settings()))
+        async with etcd.store(files, local) as store, etcd.administration(files, local) as admin:
+            for portion in commits(Put(*each) for each in self._records().items()):
+                await store.commit([], portion)
+            await self._shut_out_lost(store)
+            await bootstrap.keep_hosts_alive(store)
+            await bootstrap.admit_first(admin, self.plan.host)
+            users = Users(store, admin, etcd_port=etcd.port(files))
+            for each in members(self.plan.copy):
+                await users.update(each.host)
+        self.plan = replace(self.plan, is_filled=True)
+        self._save()
+
+    def _records(self) -> dict[str, bytes]:
+        plan, copy = self.plan, self.plan.copy
+        admitted = [replace(each, is_manager=False) for each in members(copy) if each.host not in plan.dead]
+        admitted.append(bootstrap.own_admission(self.files, plan.host, plan.address))
+        known = (key.removeprefix(keys.INVENTORY) for key in copy.records if key.startswith(keys.INVENTORY))
+        # A join token names its CA, and may have been for the managers of the former one.
+        dropped = (keys.ADMITTED, *([keys.PERMITS] if plan.has_new_ca else []))
+        return {
+            **copy.records,
+            **{key: value for key, value in copy.membership.items() if not key.startswith(dropped)},
+            **{keys.admitted(each.host): encode(each) for each in admitted},
+            **{keys.accepted(host): plan.identity.encode() for host in {*known, plan.host}},
+            keys.SETTINGS: encode(plan.settings),
+            keys.RECOVERY: msgspec.json.encode(plan.recovery),
+            keys.STORE_IDENTITY: encode(StoreIdentity(id=plan.identity, restored=copy.store)),
+        }
+
+    async def _shut_out_lost(self, store: Store) -> None:
+        for host in self.plan.recovery.lost:
+            await store.commit([], [Delete(keys.host(host))])
+            await note_silence(store, host, time.time(), on_purpose=True)
+            await leave_mesh(store, host)
+        for host in self.plan.dead:
+            with suppress(InUse, NotFound):  # `plait status` names a host that still has an operator's ports.
+                await Hosts(store).delete_containers(host)
+                await Hosts(store).delete(host)
+
+    async def _open(self) -> None:
+        await starting.start_etcd(self.files, self._settings())

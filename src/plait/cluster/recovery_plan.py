@@ -1,0 +1,186 @@
+"""The decisions of a recovery: whether it may run, from which copy, and without which managers."""
+
+import asyncio
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from uuid import uuid4
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.cluster import certificates, etcd, join_protocol, options, renewal, standby
+from plait.cluster.files import Files
+from plait.cluster.services import MachineError
+from plait.cluster.standby import Copies, Copy
+from plait.model.codec import decode
+from plait.model.membership import Admission, ClusterSettings, Recovery
+from plait.store import keys
+from plait.store.api import StoreDenied, StoreError
+from plait.store.moving.records import OF_JOINED_HOSTS
+from plait.store.open import open_store
+from plait.tasks import closed_after
+
+_AT_ONCE = 256
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """`host` at `address` becomes the only manager of a store with the `identity`, filled from `copy`.
+
+    `key` belongs to the first of `authorities`. `dead`: the former managers that gave no answer.
+    """
+
+    host: str
+    address: str
+    identity: str
+    copy: Copy
+    recovery: Recovery
+    authorities: tuple[str, ...]
+    key: bytes
+    has_new_ca: bool
+    dead: tuple[str, ...]
+    is_filled: bool = False
+
+    @property
+    def settings(self) -> ClusterSettings:
+        return replace(_settings(self.copy), authorities=self.authorities)
+
+
+def members(copy: Copy) -> list[Admission]:
+    return [
+        decode(Admission, value) for key, value in copy.membership.items() if key.startswith(keys.ADMITTED)
+    ]
+
+
+def choose_copy(files: Files, copies: Copies, file: Path | None) -> Copy:
+    """Return this host's copy, or `file` with the newest membership. Raises MachineError, StoreError."""
+    own, lack = None, "this host has no current standby copy"
+    try:
+        own = standby.read(copies.current) if files.is_member and copies.current.exists() else None
+    except StoreError:
+        lack = f"{copies.current} is damaged"
+    if file is None:
+        if own is None:
+            raise MachineError(
+                f"{lack}: run this on a manager or on one of the first five hosts by name, or name a file of "
+                f"any host's {copies.folder} with --from"
+            )
+        return own
+    named = standby.read(file)
+    if own is not None and own.origin.made_at > named.origin.made_at:
+        # Since then, hosts may have been revoked, or have changed their keys.
+        of_hosts = (*OF_JOINED_HOSTS, keys.INVENTORY)
+        records = {key: value for key, value in named.records.items() if not key.startswith(OF_JOINED_HOSTS)}
+        records |= {key: value for key, value in own.records.items() if key.startswith(of_hosts)}
+        return replace(named, records=records, membership=own.membership)
+    if keys.SETTINGS not in named.membership:
+        raise MachineError(
+            f"{file} is a dump without the cluster's membership: run this on a host with a standby copy, or "
+            f"run 'plait cluster init' and 'plait store load {file}' on a new one"
+        )
+    return named
+
+
+async def decide(
+    files: Files, copy: Copy, *, host: str, address: str, is_forced: bool, is_own_copy: bool
+) -> Plan:
+    """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here."""
+    now, admitted = time.time(), members(copy)
+    managers = [each for each in admitted if each.is_manager and each.host != host]
+    # A new machine may take the name of a host that still runs.
+    others = [each for each in admitted if each.host != host or not files.is_member]
+    signer = None
+    if files.is_manager:
+        with suppress(*([MachineError] if is_forced else [])):
+            signer = renewal.usable_signer(files, now)
+    known = {*options.managers(files), *(each.address for each in managers)}
+    terms, is_outdated = await asyncio.gather(
+        _terms({*known, *(each.address for each in others)} - {address}), _is_outdated(files, copy, known)
+    )
+    term = max(files.recovery().term, copy.recovery.term)
+    if not is_forced:
+        # A file that the operator names may be from any store, so it proves nothing about this one.
+        _refuse_needless(terms, term, is_outdated=is_outdated and is_own_copy, has_ca=signer is not None)
+    before = _settings(copy).authorities
+    trusted = certificates.each_of(files.authorities.read_text()) if signer else []
+    new = signer or certificates.new_authority(now)
+    dead = tuple(each.host for each in managers if each.address not in terms)
+    former = (
+        *copy.recovery.former_authorities,
+        *(certificates.fingerprint(each.encode()) for each in before),
+    )
+    return Plan(
+        host=host,
+        address=address,
+        identity=str(uuid4()),
+        copy=copy,
+        recovery=Recovery(
+            term=term + 1,
+            former_authorities=tuple(dict.fromkeys(former)),
+            source=None if is_forced else copy.store,
+            revision=copy.origin.revision,
+            digest=copy.digest,
+            # A manager with a working store would go on allocating addresses.
+            lost=dead if signer and is_outdated is None else tuple(each.host for each in managers),
+        ),
+        authorities=tuple(dict.fromkeys((new.certificate.decode(), *trusted))),
+        key=new.key,
+        has_new_ca=signer is None,
+        dead=dead,
+    )
+
+
+def _refuse_needless(terms: dict[str, int], term: int, *, is_outdated: bool | None, has_ca: bool) -> None:
+    if later := sorted(address for address, theirs in terms.items() if theirs > term):
+        raise MachineError(
+            f"the cluster has been recovered at {later[0]} already: run 'plait cluster token' there, and its "
+            "join command here"
+        )
+    if is_outdated is False:
+        raise MachineError(
+            "the cluster's store answers, so it needs no recovery: 'plait cluster demote HOST' on a manager "
+            "removes a dead one, and --force replaces the store anyway"
+        )
+    if terms and not has_ca and not is_outdated:
+        raise MachineError(
+            f"the manager at {min(terms)} is running: run 'plait doctor' here, or this command there, which "
+            "keeps the CA; --force recovers without that manager"
+        )
+
+
+async def _is_outdated(files: Files, copy: Copy, managers: Iterable[str]) -> bool | None:
+    """Return whether the store is older than the copy; None if no quorum answers."""
+
+    async def ask(manager: str) -> bool | None:
+        try:
+            url = options.store_url(files, [etcd.endpoint(files, manager)])
+            async with closed_after(open_store(url)) as store:
+                standing = await standby.compare(store, copy)
+        except StoreDenied:
+            return False
+        except StoreError:
+            return None
+        return standing.lacks_changes or not (standing.is_same or standing.is_successor)
+
+    answers = await asyncio.gather(*map(ask, managers if files.is_member else ()))
+    return min((each for each in answers if each is not None), default=None)
+
+
+async def _terms(addresses: Iterable[str]) -> dict[str, int]:
+    """Return the term of each manager that runs at these addresses, whichever CA it has."""
+    terms, turns = {}, asyncio.Semaphore(_AT_ONCE)
+
+    async def ask(address: str) -> None:
+        with suppress(join_protocol.NotAdmitted, TimeoutError):
+            async with turns, asyncio.timeout(join_protocol.GREETS_WITHIN_S):
+                terms[address] = (
+                    await join_protocol.ask_stranger(address, join_protocol.JOIN_PORT)
+                ).recovery.term
+
+    await asyncio.gather(*map(ask, addresses))
+    return terms
+
+
+def _settings(copy: Copy) -> ClusterSettings:
+    return decode(ClusterSettings, copy.membership[keys.SETTINGS])

@@ -1,0 +1,123 @@
+"""The agent's precautions on a member of a `plait cluster`: standby copies, early renewals, and clones."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+
+import structlog
+
+from plait.agent.driver import Driver
+from plait.agent.options.config import Config
+from plait.agent.part import Part
+from plait.cluster import local_faults, machine, services
+from plait.cluster.files import FOLDER, Files, of_store
+from plait.cluster.standby import Copies
+from plait.cluster.standby_keeper import Keeper
+from plait.model.codec import encode
+from plait.model.entities import LiveHost, Problem, ProblemReport
+from plait.net.notify import Notifier
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.api import Delete, Put, StoreError
+from plait.store.open import open_store
+from plait.tasks import closed_after, until_one_ends
+
+log = structlog.get_logger("plait.member")
+
+KEEPERS = 5
+CHECK_EVERY_S = 5.0
+
+
+def parts(driver: Driver) -> Iterator[Part]:
+    if (files := of_store(driver.config.store)) is not None:
+        yield StandbyCopies(driver, files)
+        if files.folder == FOLDER:
+            yield EarlyRenewals(driver)
+
+
+class StandbyCopies(Part):
+    """Keeps a copy of the store on each manager, and on the first `KEEPERS` live hosts by name."""
+
+    def __init__(self, driver: Driver, files: Files) -> None:
+        self._engine = driver.engine
+        self._store = driver.store
+        self._host = driver.config.host
+        self._files = files
+        self._copies = Copies(driver.config.state_dir)
+
+    async def run(self) -> None:
+        await self._engine.gate.opened()
+        keeper = Keeper(self._store, self._host, self._copies, self._report)
+        while True:
+            if self._is_keeper():
+                await until_one_ends(keeper.run(), self._while_keeper())
+            elif self._copies.current.exists():
+                self._report("")
+                with suppress(StoreError, OSError):
+                    await self._store.commit([], [Delete(keys.standby(self._host))])
+                    self._copies.set_aside()
+            await self._pause()
+
+    def _is_keeper(self) -> bool:
+        earlier = sum(
+            bool(each.version) and each.name < self._host for each in self._engine.view.all(LiveHost)
+        )
+        return earlier < KEEPERS or self._files.is_manager
+
+    async def _while_keeper(self) -> None:
+        while self._is_keeper():
+            await self._pause()
+
+    async def _pause(self) -> None:
+        if (newer := self._copies.newer).exists():
+            text = (
+                f"the store lacks changes that {newer} has: get them back there with 'plait cluster recover "
+                f"--force --from {newer}', or give them up by renaming that file"
+            )
+            self._engine.faults.set("newer copy", text, is_warning=True)
+        else:
+            self._engine.faults.clear("newer copy")
+        await asyncio.sleep(CHECK_EVERY_S)
+
+    def _report(self, reason: str) -> None:
+        if reason:
+            text = f"its standby copy can't be written ({reason}): check the disk of {self._copies.folder}"
+            self._engine.faults.set("standby copy", text, is_warning=True)
+        else:
+            self._engine.faults.clear("standby copy")
+
+
+class EarlyRenewals(Part):
+    """Starts the renewal while the store fails, which fixes certificates and finds a recovered manager."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._components = driver.engine.components
+
+    async def run(self) -> None:
+        async for retry in Retry(first_s=2 * CHECK_EVERY_S, last_s=20.0):
+            if self._components.states.get("store", "ok") == "ok":
+                retry.succeeded()
+            else:
+                with suppress(services.MachineError, OSError):  # The timer starts it later.
+                    await asyncio.to_thread(services.begin, services.RENEWAL_RUN)
+
+
+async def wait_while_cloned(config: Config, address: str) -> None:
+    """Return once this machine may use its host's keys. A clone only reports itself to the store."""
+    if (files := of_store(config.store)) is None:
+        return
+    notifier, retry = Notifier(), Retry(first_s=CHECK_EVERY_S, last_s=CHECK_EVERY_S)
+    while fault := local_faults.clone_fault(files.folder):
+        if retry.is_new(text := ": ".join(fault)):
+            log.error("this machine is a clone, waiting", reason=text)
+            notifier.ready(text)
+        notifier.waiting(text)
+        problem = Problem(kind="clone", name=f"of {config.host} at {address}", text=text, is_warning=True)
+        report = encode(ProblemReport(reporter="clone", problems=(problem,)))
+        with suppress(StoreError):
+            async with closed_after(open_store(config.store)) as store:
+                lease = await store.grant(2 * CHECK_EVERY_S)
+                await store.commit([], [Put(keys.problems(f"clone/{address}"), report, lease)])
+        await retry.pause()
+    with suppress(OSError):  # The self-checks report a full disk.
+        machine.record(files.folder, address)

@@ -1,0 +1,98 @@
+"""Standby copies follow the store, and are never overwritten by an older one."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import msgspec
+import pytest
+
+from plait.cluster import standby, standby_keeper
+from plait.cluster.standby import Copies
+from plait.model.codec import encode
+from plait.model.membership import Recovery
+from plait.store import keys
+from plait.store.api import Put, StoreError
+from plait.store.identity import StoreIdentity
+from plait.store.memory import MemoryStore
+from plait.store.moving import dump_file
+
+RULE = keys.rule("db", "sql")
+
+
+@pytest.fixture
+def copies(tmp_path, monkeypatch) -> Copies:
+    monkeypatch.setattr(standby_keeper, "REST_S", 0)
+    return Copies(tmp_path)
+
+
+async def store_with(identity: str, *writes: Put) -> MemoryStore:
+    store = MemoryStore()
+    for write in (Put(keys.STORE_IDENTITY, encode(StoreIdentity(id=identity))), *writes):
+        await store.commit([], [write])
+    return store
+
+
+@asynccontextmanager
+async def keeping(store: MemoryStore, copies: Copies) -> AsyncIterator[asyncio.Queue[str]]:
+    """Yield the outcome of each attempt to write a copy."""
+    outcomes: asyncio.Queue[str] = asyncio.Queue()
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(standby_keeper.Keeper(store, "h2", copies, outcomes.put_nowait).run())
+        yield outcomes
+        task.cancel()
+
+
+async def copy_once(store: MemoryStore, copies: Copies) -> standby.Copy:
+    async with keeping(store, copies) as outcomes:
+        assert await outcomes.get() == ""
+    return standby.read(copies.current)
+
+
+async def test_a_copy_follows_changes_and_is_also_a_plain_dump(copies) -> None:
+    store = await store_with("one", Put(keys.admitted("h2"), b"{}"), Put(keys.health("h2"), b"{}"))
+    async with keeping(store, copies) as outcomes:
+        await outcomes.get()
+        await store.commit([], [Put(RULE, b"new")])
+        await outcomes.get()
+    assert not standby.is_copied(keys.standby("h2"))
+    assert standby.read(copies.current).membership == {keys.admitted("h2"): b"{}"}
+    assert dump_file.decode(copies.current.read_bytes(), "") == ("one", {RULE: b"new"})
+    assert copies.current.stat().st_mode & 0o777 == 0o600
+    copies.current.write_bytes(copies.current.read_bytes().replace(b"admitted/h2", b"admitted/h3"))
+    with pytest.raises(StoreError, match="damaged"):
+        standby.read(copies.current)
+
+
+async def test_a_restored_store_is_noticed_although_its_revision_has_caught_up(copies) -> None:
+    mark = Put(keys.standby("h2"), b"")
+    await copy_once(await store_with("one", mark, Put(RULE, b"new")), copies)
+    await copy_once(await store_with("one", mark, *[Put(RULE, b"old")] * 9), copies)
+    assert standby.read(copies.newer).records == {RULE: b"new"}
+
+
+@pytest.mark.parametrize(("used", "kept"), [(b"old", "newer.dump"), (b"new", "before-*.dump")])
+async def test_a_copy_is_newer_than_a_recovery_only_if_it_has_later_changes(copies, used, kept) -> None:
+    store = await store_with("one", Put(RULE, used))
+    source = await copy_once(store, copies)
+    await store.commit([], [Put(RULE, b"new")])
+    await copy_once(store, copies)
+    recovery = Recovery(term=1, source="one", revision=source.origin.revision, digest=source.digest)
+    await copy_once(await store_with("two", Put(keys.RECOVERY, msgspec.json.encode(recovery))), copies)
+    assert [standby.read(each).records for each in copies.folder.glob(kept)] == [{RULE: b"new"}]
+
+
+async def test_a_disk_that_refuses_the_copy_is_reported_until_it_takes_it(copies) -> None:
+    copies.folder.touch()
+    async with keeping(await store_with("one"), copies) as outcomes:
+        assert await outcomes.get() == "Not a directory"
+        copies.folder.unlink()
+        assert await outcomes.get() == ""
+
+
+def test_the_last_copies_of_seven_earlier_days_stay(copies) -> None:
+    for hour in range(0, 240, 12):
+        copies.write(b"%d" % hour, hour * 3600)
+        os.utime(copies.current, (hour * 3600, hour * 3600))
+    assert sorted(int(each.read_bytes()) for each in copies.folder.iterdir()) == list(range(60, 240, 24))
