@@ -22,7 +22,9 @@ def report(plait, host: str, *, state: str = "ok", problem: str = "") -> None:
 
 
 def set_gateway(plait, *options: str) -> None:
-    plait.ok("router", "set-gateway", "r", "wan", *options)
+    answer = plait("router", "set-gateway", "r", "wan", *options)
+    assert answer.code == 0
+    assert all("the new options replaced the old" in line for line in answer.err.splitlines())
 
 
 def test_rules_are_judged_when_ports_have_no_host(world) -> None:
