@@ -33,8 +33,6 @@ NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluste
 NEED_AN_AGENT += ("suggest", "traffic")
 OF_NEWER_KINDS = ("device show", "device config", "http show")
 """No release has objects for these commands yet."""
-LOST_FIELDS = {"said_by"}
-"""`BackendState` has this field only as `checked_by`."""
 
 
 @pytest.fixture(params=RELEASES, ids=lambda each: each.name)
@@ -76,7 +74,7 @@ def test_every_type_of_its_signatures_imports_with_its_fields(release: Path) -> 
     for module, name, *fields in map(str.split, (release / "types.txt").read_text().splitlines()):
         kind = getattr(import_module(module), name)
         assert kind in present
-        assert set(fields) - {*fields_of_type(kind), *dir(kind)} - LOST_FIELDS == set(), name
+        assert set(fields) - {*fields_of_type(kind), *dir(kind)} == set(), name
 
 
 def test_plait_intent_exports_every_type_of_its_signatures() -> None:

@@ -49,6 +49,7 @@ _TYPES = {
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
     "model.checks": "Invalid",
+    "model.containers": "Egress",
     "model.entities": (
         "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
         "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "

@@ -29,6 +29,11 @@ class BackendState(msgspec.Struct, frozen=True):
     checked_by: str | None
 
     @property
+    def said_by(self) -> str | None:
+        """The former name of `checked_by`."""
+        return self.checked_by
+
+    @property
     def name(self) -> str:
         """The name of its port, or its addresses."""
         return self.backend.key if self.port is None else self.port.name
@@ -65,6 +70,9 @@ async def read_state(store: Store, service: Service) -> ServiceState:
     hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
+    # An agent that answers in place of the store knows only the ports that are announced.
+    unknown = (each.key for each in backends if each.port is not None and each.key not in ports)
+    unready |= dict.fromkeys(unknown, "no live host announces its port")
     return state_of(service, backends, {each.port: each for each in healths}, ports, unready, hosts)
 
 
