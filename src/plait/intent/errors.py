@@ -52,6 +52,17 @@ class Taken(IntentError):
     """Another object has the name, address, MAC, VNI or device."""
 
 
+class TakenAsSpare(Taken):
+    """A host holds the address of `claim` in advance, and returns it on request (`commit/spares.py`)."""
+
+    def __init__(self, claim: str, host: str) -> None:
+        super().__init__(
+            f"host {host!r} holds address {claim.rpartition('/')[2]} for its containers, and does not answer",
+            f"choose another address, start that host's agent, or run 'plait host delete {host}'",
+        )
+        self.claim = claim
+
+
 class InUse(IntentError):
     """Other objects depend on the object that was to be deleted."""
 

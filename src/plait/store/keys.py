@@ -196,6 +196,10 @@ ALLOCATIONS = ROOT + "alloc/"
 address = KeyPattern[str, str]("alloc/ip/{subnet}/{address}")
 ADDRESSES = address.prefix()
 
+spare = KeyPattern[str, str, str]("spare/{host}/{subnet}/{address}")
+"""An address that a host has claimed for its next containers (`intent/commit/spares.py`)."""
+SPARES = spare.prefix()
+
 mac = KeyPattern[str, str]("alloc/mac/{network}/{mac}")
 
 device = KeyPattern[str, str]("alloc/device/{host}/{device}")

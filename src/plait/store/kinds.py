@@ -211,6 +211,7 @@ _CORE = (
     RecordKind(keys.gateway.pattern, COPY | BUNDLED),
     RecordKind(keys.docked.pattern, COPY | BUNDLED),
     RecordKind(keys.cursor.pattern, BUNDLED),
+    RecordKind(keys.spare.pattern, BUNDLED),
 
     # -- Reports of hosts
     RecordKind(keys.host.pattern, LOCAL | BUNDLED, LiveHost),

@@ -12,6 +12,7 @@ from plait.intent.cluster.docker import docker_networks, remove_docker
 from plait.intent.cluster.host_states import HostState, host_states, read_host
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.cluster.silent_hosts import has_ended_on_purpose, note_silence
+from plait.intent.commit import spares
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -128,6 +129,7 @@ class Hosts:
         await self._remove_reports(name)
         for docker in await docker_networks(self.store, name):
             await remove_docker(self.store, name, docker.id)
+        await spares.release(self.store, (await self.store.snapshot(keys.spare.prefix(name))).items)
         # At the end, because a host that leaves does all this itself, and has no right to afterwards.
         await self.store.commit([], [Delete(keys.admitted(name))])
         return host

@@ -11,6 +11,7 @@ once for all numbers of a request.
 import random
 from collections.abc import Callable, Iterable, Sequence
 
+from plait.intent.commit import spares
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, Taken
 from plait.model import addresses
@@ -63,6 +64,9 @@ class NumberSearch:
         self._claimed: set[int] = set()
         self._unavailable: set[int] = set()
         self._collisions = 0
+        self._spares: list[str] = []
+        """One spare address of each host that has any."""
+        self.may_recall = True
         self._lock = asyncio.Lock()
 
     @property
@@ -97,6 +101,10 @@ class NumberSearch:
             if number is None:
                 await self._read_all()
                 number = self._space.after(None, self._unavailable)
+            if number is None and self._spares and self.may_recall:
+                await spares.recall(self._store, self._spares)
+                await self._read_all()
+                number = self._space.after(None, self._unavailable)
             if number is None:
                 self._position = self._space.last
                 raise SpaceExhausted(self._space.size)
@@ -127,6 +135,9 @@ class NumberSearch:
         claimed = (await self._store.snapshot(self._claims)).items
         self._claimed = {self._number(key.removeprefix(self._claims)) for key in claimed}
         self._unavailable = self._mine | self._claimed
+        held = spares.spares_among(claimed)
+        usable = (key for key in held if self._number(key.removeprefix(self._claims)) in self._space)
+        self._spares = list({claimed[key].value: key for key in usable}.values())
 
 
 def address_search(store: Store, subnet: Subnet) -> NumberSearch:
@@ -144,8 +155,10 @@ def address_search(store: Store, subnet: Subnet) -> NumberSearch:
 class AddressSearches(dict[Subnet, NumberSearch]):
     """The searches of one request, one for each subnet as it is now: another gateway makes another space."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, *, may_recall: bool = True) -> None:
+        """`may_recall`: hosts are asked for their spare addresses when a subnet has no other."""
         self._store = store
+        self._may_recall = may_recall
 
     async def begin(self, subnets: Iterable[Subnet], avoided: Sequence[IPAddress] = ()) -> None:
         """Add the subnets that were not searched yet, with one read for their cursors."""
@@ -157,6 +170,7 @@ class AddressSearches(dict[Subnet, NumberSearch]):
     def add(self, subnet: Subnet, cursors: Items, avoided: Iterable[IPAddress]) -> None:
         """Add a search that begins at its cursor, and never proposes one of the `avoided` addresses."""
         search = self[subnet] = address_search(self._store, subnet)
+        search.may_recall = self._may_recall
         search.begin(cursors.get(search.cursor_key))
         for address in avoided:
             if address.version == subnet.version:
@@ -238,7 +252,7 @@ async def address_usage(store: Reader) -> dict[str, float]:
     subnets = (decode(Subnet, item.value) for key, item in networks.items.items() if keys.is_subnet(key))
     pools = {subnet.id: pool for subnet in subnets if (pool := addresses.space(subnet)).size}
     used = dict.fromkeys(pools, 0)
-    for key in claims.items:
+    for key in claims.items.keys() - spares.spares_among(claims.items).keys():
         subnet, _, address = key.removeprefix(keys.ADDRESSES).partition("/")
         if subnet in pools and addresses.number(address) in pools[subnet]:
             used[subnet] += 1

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from plait.intent.commit import spares
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Entity, Port
@@ -35,6 +36,10 @@ def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
             if expected.get(key, value) != value:  # a router's interfaces may share its claim of a MAC
                 yield f"{key} is claimed twice: by {expected[key].decode()} and by {value.decode()}"
             expected[key] = value
+    for key in (key for key in stored if key.startswith(keys.SPARES)):
+        if (claim := spares.claim_key(key)) in expected:
+            yield f"{claim} is claimed twice: by {expected[claim].decode()} and as {key}"
+        expected.setdefault(claim, spares.owner(key.removeprefix(keys.SPARES).partition("/")[0]))
     for key, value in expected.items():
         if key not in stored:
             yield f"{key} is missing"

@@ -9,7 +9,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from plait.intent.errors import Stale
+from plait.intent.commit import spares
+from plait.intent.errors import Stale, TakenAsSpare
 from plait.model.entities import Entity
 from plait.retry import Retry
 from plait.store.api import (
@@ -59,7 +60,13 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
     failed: Failed = frozenset()
     retry = Retry(lambda low, high: random.uniform(0, high), first_s=FIRST_PAUSE_S, last_s=LONGEST_PAUSE_S)
     for _ in range(ATTEMPTS):
-        plan = await make(failed)
+        try:
+            plan = await make(failed)
+        except TakenAsSpare as error:
+            if not await spares.recall(store, [error.claim]):
+                raise
+            failed = frozenset()
+            continue
         outcome = await _commit(store, list(dict.fromkeys(plan.compares)), plan.writes)
         if not isinstance(outcome, Conflict):
             return plan.result

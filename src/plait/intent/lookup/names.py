@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
-from plait.intent.errors import Ambiguous, NotFound, SoughtName, Stale, Taken, some
+from plait.intent.errors import Ambiguous, NotFound, SoughtName, Stale, Taken, TakenAsSpare, some
 from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, ProjectObject, Titled
@@ -207,8 +207,17 @@ async def refuse_claimed(
 ) -> KeyAt:
     """Return a compare that holds while `what`, a MAC or an address, is not claimed. Raises Taken."""
     if (claim := await read_item(store, key)) is not None:
-        raise Taken(f"{what} is taken by {await describe_port(store, claim.value)}", way_out)
+        raise await claimed_error(store, key, claim.value, what, way_out)
     return KeyAt(key, ABSENT)
+
+
+async def claimed_error(store: Reader, claim: str, owner: bytes, what: str, way_out: str) -> Taken:
+    """Return the error for `what`, whose claim has another owner."""
+    from plait.intent.commit import spares  # Listings import this module, and start faster without it.
+
+    if (host := spares.holder(owner)) is not None:
+        return TakenAsSpare(claim, host)
+    return Taken(f"{what} is taken by {await describe_port(store, owner)}", way_out)
 
 
 def _term(kind: str) -> str:

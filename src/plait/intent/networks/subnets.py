@@ -12,6 +12,7 @@ from typing import Unpack
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from plait.intent.commit import spares
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, updated
 from plait.intent.errors import Clash, InUse, NotFound, Taken, counted
 from plait.intent.external.snat_addresses import is_exit, leave_subnet, leaving
@@ -136,6 +137,7 @@ class Subnets(NamedObjects[Subnet]):
 
         Raises InUse, and NotFound unless `missing_is_fine`.
         """
+        spare_keys: list[str] = []
 
         async def make(failed: Failed) -> Plan[tuple[Subnet, bool] | None]:
             try:
@@ -161,7 +163,8 @@ class Subnets(NamedObjects[Subnet]):
                     f"subnet {subnet.prefix} has {count} in use ({address} by {who})",
                     "delete these ports first" if view.network.physical is None else "delete these first",
                 )
-            exits = await leaving(self.store, subnet) if claims.items else None
+            spare_keys[:] = spares.spares_among(claims.items).values()
+            exits = await leaving(self.store, subnet) if len(claims.items) > len(spare_keys) else None
             compares = (
                 view.unchanged,
                 KeyAt(keys.subnet(subnet.network, subnet.id), view.revisions[subnet.id]),
@@ -176,6 +179,7 @@ class Subnets(NamedObjects[Subnet]):
         if outcome is None:
             return None
         subnet, has_more = outcome
+        await spares.release(self.store, spare_keys)
         if has_more:
             await leave_subnet(self.store, subnet)
         return subnet

@@ -11,7 +11,7 @@ import msgspec
 
 from plait.intent.commit.allocation import AddressSearches, NumberSearch, SpaceExhausted
 from plait.intent.commit.transactions import Failed
-from plait.intent.errors import Full, IntentError, NotFound, Taken
+from plait.intent.errors import Full, IntentError, NotFound
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.intent.ports.address_pairs import canonical_pairs
@@ -81,7 +81,7 @@ class PortDraft:
         if self.spec.addresses is not None and not self.spec.subnets:
             return fixed
         free = tuple(_Range.of(prefix) for prefix in kept_free)
-        for index, candidates in enumerate(_candidates(self.spec, view)):
+        for index, candidates in enumerate(candidate_subnets(self.spec, view)):
             own = next((each for each in candidates[:1] if each.is_autonomous), None)
             if own is not None:
                 fixed.append(FixedAddress(own.id, addresses.autonomous(own, mac)))
@@ -258,7 +258,7 @@ def following_mac(port: Port, view: NetworkView) -> tuple[FixedAddress, ...]:
     )
 
 
-def _candidates(spec: PortSpec, view: NetworkView) -> list[tuple[Subnet, ...]]:
+def candidate_subnets(spec: PortSpec, view: NetworkView) -> list[tuple[Subnet, ...]]:
     """Return, for every address to be chosen, the subnets that it may come from, best first."""
     if spec.subnets:
         return [(_subnet(ref, view),) for ref in spec.subnets]
@@ -339,4 +339,4 @@ async def refuse_taken(
     for key, item in holders.items():
         if item.value.decode() != port.id:
             what, way_out = wanted[key]
-            raise Taken(f"{what} is taken by {await names.describe_port(store, item.value)}", way_out)
+            raise await names.claimed_error(store, key, item.value, what, way_out)

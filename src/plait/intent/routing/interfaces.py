@@ -221,7 +221,7 @@ class Interfaces(InProject):
             way_out = "choose another with --address"
             if asked is None:
                 raise Taken(f"{holder} has the gateway {address} of subnet {subnet.prefix}", way_out)
-            raise Taken(f"address {address} is taken by {holder}", way_out)
+            raise await names.claimed_error(self.store, key, claim.value, f"address {address}", way_out)
         await refuse_covered(self.store, view, requested, f"the address {address} of a router")
         return address
 

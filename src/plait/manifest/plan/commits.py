@@ -11,6 +11,8 @@ from functools import cached_property
 from itertools import takewhile
 from typing import NamedTuple
 
+from plait.intent.commit import spares
+from plait.intent.errors import TakenAsSpare
 from plait.manifest.kinds.objects import Entities, ObjectKey, decoded
 from plait.manifest.plan.rehearsal import RehearsedCommit
 from plait.manifest.plan.scope import Scopes, Writes
@@ -163,6 +165,16 @@ def _limit(commits: Sequence[RehearsedCommit], start: int, last: int) -> int:
     return last
 
 
+async def _recall_spares(store: Store, commits: Sequence[MergedCommit], rehearsed_on: Snapshot) -> bool:
+    """Recall the spare addresses that commits need, and return whether there were any. Raises Taken."""
+    needed = (key for each in commits for key in each.keys if not isinstance(each.writes.get(key), Delete))
+    items = rehearsed_on.items
+    held = {key: host for key in needed if key in items and (host := spares.holder(items[key].value))}
+    if held and not await spares.recall(store, held):
+        raise TakenAsSpare(*min(held.items()))
+    return bool(held)
+
+
 async def commit_all(
     store: Store,
     commits: Sequence[MergedCommit],
@@ -173,6 +185,8 @@ async def commit_all(
 
     `count` receives that number before and after each commit.
     """
+    if await _recall_spares(store, commits, rehearsed_on):
+        return 0
     revisions = {key: item.revision for key, item in rehearsed_on.items.items()}
     for done, merged in enumerate(commits):
         compares: list[Compare] = [KeyAt(key, revisions.get(key, ABSENT)) for key in sorted(merged.keys)]

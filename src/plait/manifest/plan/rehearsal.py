@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from plait.intent import Clash, Full, Intent, IntentError, InUse, Taken
+from plait.intent.commit import spares
 from plait.intent.lookup.names import record_key
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
@@ -63,6 +64,9 @@ class StoreCopy(MemoryStore):
         self.commits: list[RehearsedCommit] = []
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
+        if recalled := [w.key for w in writes if isinstance(w, Put) and w.key.startswith(keys.SPARES)]:
+            # No host answers here. `Applier` recalls the address from the real store before it commits.
+            return await super().commit((), [*map(Delete, (*recalled, *map(spares.claim_key, recalled)))])
         refused = [each.key for each in writes if isinstance(each, Put) and self._is_reserved(each.key)]
         if refused:
             return Conflict(tuple(KeyAt(key, ABSENT) for key in refused))
