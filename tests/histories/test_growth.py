@@ -119,6 +119,7 @@ class Host:
             engine,
             agent.presence,
             agent._hosts.living,
+            agent.own,
             agent.intent,
             agent.planes.plane,
             agent.reach,

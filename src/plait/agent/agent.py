@@ -43,15 +43,18 @@ class Agent:
     ) -> None:
         self._config = config
         self._notifier = Notifier()
+        self._replica_disk = DiskView(disk.path.with_name("replica"))
         self.driver = Driver(
             config,
             store,
             vtep=vtep,
             access=LocalSwitch(config.ovsdb, config.openflow, config.tls),
             last_view=disk,
+            replica_disk=self._replica_disk,
             boot=Path("/proc/sys/kernel/random/boot_id").read_text().strip(),
             extensions=[partial(_machine_parts, notifier=self._notifier), *extensions],
         )
+        self.driver.own.writer.is_shutting_down = partial(asyncio.to_thread, host_is_shutting_down)
 
     async def run(self) -> bool:
         """Run until SIGTERM or SIGINT. Return True if the agent has to start again with another store."""
@@ -64,6 +67,7 @@ class Agent:
             for_good = host_is_shutting_down()
             for part in reversed(self.driver.parts.as_added):
                 await part.leave(for_good=for_good)
+        self._replica_disk.close()
         return self.driver.restarts
 
     def _stop(self) -> None:
@@ -109,7 +113,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     if config.host_services:
         place = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
         yield (services := HostServicesPlace(engine, place))
-        yield HealthChecks(engine, driver.store, services, switch=driver.switch)
+        yield HealthChecks(engine, driver.store, services, switch=driver.switch, replica=driver.own.records)
 
 
 class Readiness(Part):

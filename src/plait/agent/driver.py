@@ -26,12 +26,14 @@ from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task
 from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
+from plait.agent.replica.own_ports import OwnPorts
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.report.hosts import HostFailures, HostRecord
 from plait.agent.report.ports import Reporting
 from plait.agent.report.presence import NAME, HostClaim, Presence
 from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.state_cache import RecalledView, StateCache
+from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
@@ -42,7 +44,7 @@ from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
-from plait.model.entities import CONFIRMS, DISABLES, LiveHost, Port
+from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.policy import GROUPS_CONTAINERS
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
@@ -97,6 +99,7 @@ class Driver:
         boot: str,
         extensions: Iterable[Extension] = (),
         tenure: HostClaim | None = None,
+        replica_disk: DiskView | None = None,
     ) -> None:
         self.config = config
         self.vtep = vtep
@@ -110,6 +113,7 @@ class Driver:
         self._is_store_away = False
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
+        self._wire_replica(replica_disk)
         self._wire_feeds(tenure)
         self.parts.add(PacketServices(self.engine, self.switch, query_interval_s=config.multicast_query_s))
         self._wire_switch(access)
@@ -145,6 +149,19 @@ class Driver:
         self._has_last_view = view.recall()
         self.parts.add(Task(self.engine.run), view)
 
+    def _wire_replica(self, disk: DiskView | None) -> None:
+        """The replica, from which containers start, and which also has the backends that gossip brings."""
+        config, engine = self.config, self.engine
+        has_gossip = Plane.GOSSIP in config.reach and disk is not None
+        self.own = OwnPorts(self.store, config.host, engine.faults, disk, has_gossip=has_gossip)
+        self.own.allow_writes(False)
+        self.own.replica.on_store = self._store_state
+        if has_gossip:
+            engine.on_endpoint = self.own.records.announce
+            for endpoint in engine.view.all(Endpoint):
+                engine.on_endpoint(endpoint.port, endpoint)
+        self.parts.add(self.own)
+
     def _wire_feeds(self, tenure: HostClaim | None) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
         self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
@@ -164,6 +181,7 @@ class Driver:
             on_strangers=self._report_strangers,
             can_have_host_uplink=tenure is None,
             read_additions=self.store.additions,
+            replica=self.own.replica,
         )
         self.parts.add(self._hosts, self.intent, planes, self.reach)
 
@@ -199,8 +217,14 @@ class Driver:
         """The records that are written under this host's name."""
         engine, store, config = self.engine, self.store, self.config
         self.reporting = Reporting(
-            engine, store, self.planes.plane, self._database.problem, self.intent.is_group_complete
+            engine,
+            store,
+            self.planes.plane,
+            self._database.problem,
+            self.intent.is_group_complete,
+            announces_backends=self.own.has_gossip,
         )
+        self.own.writer.on_written = self.reporting.repeat
         self.parts.add(
             BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             HostFailures(engine, store),
@@ -230,7 +254,7 @@ class Driver:
         """The frontends' access to this host."""
         return Site(
             self.config,
-            self.store,
+            self.own,
             self.engine,
             self.reporting,
             self.reach,

@@ -15,7 +15,7 @@ from plait.agent.faults import Components, Faults
 from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
-from plait.model.entities import Port
+from plait.model.entities import Endpoint, Port
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import give_back, renumber
@@ -134,6 +134,7 @@ class Engine:
         self.changes = 0
         self.replacements = 0
         self.received_at: dict[str, float] = {}
+        self.on_endpoint: Callable[[str, Endpoint | None], None] = lambda port, endpoint: None
         self._remember = remember
         self._watchers: list[tuple[Watcher, bool]] = []
         self._behind: dict[Key, None] = {}
@@ -166,6 +167,8 @@ class Engine:
         for change in changes:
             if change.type is Port:
                 self._note_time(change)
+            elif change.type is Endpoint:
+                self.on_endpoint(change.id, change.value if isinstance(change.value, Endpoint) else None)
         self.changes += 1
         dirty = self.view.apply(changes)
         numbers = renumber(self.view, dirty, is_complete=self.gate.is_open or self._is_opening)

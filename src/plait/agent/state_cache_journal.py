@@ -11,16 +11,16 @@ Rule 3: no error here stops the agent. If a write fails, the changes are kept an
 has the reason.
 
 `save` is called in the event loop, on purpose: it is one write of some hundred bytes into the page cache,
-which takes microseconds. It does not wait for the disk: a killed agent loses nothing, and after a power
-failure, which takes the switch's flows and all containers with it, an older view is as good. The journal
-is rewritten in a thread.
+which takes microseconds. It does not wait for the disk: a killed agent loses nothing. The replica, from which
+containers start after a power failure, calls `sync` besides. The journal is rewritten in a thread.
 """
 
+import asyncio
 import os
 import threading
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from struct import Struct
 
@@ -83,6 +83,17 @@ class DiskView:
             log.info("last view is saved again", path=str(self.path))
             self.problem = None
         self._rewrite_if_large()
+
+    async def sync(self) -> None:
+        """Return once all saved changes would outlast a power failure, unless there is a `problem`."""
+        self.save(())
+        if self._file is None or self._owed:
+            return
+        try:
+            await asyncio.to_thread(_sync, os.dup(self._file), self.path.parent)
+            self.problem = self.problem if self._owed else None
+        except OSError as error:
+            self._trouble(error)
 
     def close(self) -> None:
         """Close the file, after waiting for a rewrite in progress."""
@@ -271,6 +282,15 @@ def _frames(data: bytes) -> Iterator[tuple[Entries, int]]:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise CorruptView(f"the frame at byte {offset} can't be decoded: {error}") from None
         offset = start + length
+
+
+def _sync(file: int, folder: Path) -> None:
+    """Sync a file and its folder, where a rewrite may have renamed it. Closes `file`."""
+    with ExitStack() as opened:
+        opened.callback(os.close, file)
+        os.fdatasync(file)
+        opened.callback(os.close, entry := os.open(folder, os.O_RDONLY | os.O_CLOEXEC))
+        os.fsync(entry)
 
 
 def _read_all(file: int) -> bytes:

@@ -62,7 +62,7 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
             yield "networks and rules are as old as the outage; hosts and endpoints are current, by gossip"
         else:
             yield "networks, rules, other hosts and their endpoints are as old as the outage"
-        yield "traffic, DNS, rules and published ports still work; commands that change them are refused"
+        yield "traffic, DNS, rules and published ports still work, and containers start; changes are refused"
 
 
 class ViewStore(MemoryStore):

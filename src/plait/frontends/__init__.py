@@ -8,6 +8,6 @@
     connectivity/   endpoints and checks of `plait connectivity-test`
     http            HTTP by unix sockets, which engines use
 
-A frontend writes intent, waits until the port is up, and answers. It stores no state of its own: after a
-crash of the engine or the agent, it finds the leftovers in the store and on the host.
+A frontend creates a port, waits until it is up, and answers. The ports of containers are facts of the host,
+which the store learns afterwards (`agent/replica`). Those of virtual machines and pods are intent.
 """

@@ -17,6 +17,7 @@ def frontends(site: Site) -> list[Part]:
     attachments = Attachments(site)
     parts = [
         attachments,
+        attachments.containers,
         HostNetworks(site, attachments),
         ConnectivityTester(site, attachments),
         ServiceReconciler(site),

@@ -1,9 +1,9 @@
 """Endpoints of this host: plugged into networks, and removed, on behalf of container engines and other
 callers.
 
-    attach(key, wanted):  a link --> a port, claimed in the store --> up --> the endpoint's end is set up
+    attach(key, wanted):  a link --> a port --> up --> the endpoint's end is set up
 
-The caller's key names an attachment. The host's device name is derived from it, the store's claim of that
+The caller's key names an attachment. The host's device name is derived from it, the claim of that
 device names the port, and the link's alias has the key: so the agent needs no memory, and finds everything
 that a crash leaves. The caller may `mark` an attachment with a name of its own, which the alias keeps, too.
 
@@ -14,7 +14,7 @@ Rule 3: nothing is removed because the store is unreachable.
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from weakref import WeakValueDictionary
@@ -24,13 +24,15 @@ import structlog
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
+from plait.agent.replica.scope import is_attached
 from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
+from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import leads_out, publish
 from plait.intent import IntentError, NotUp, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Network, Port, PortState
+from plait.model.entities import DEFAULT_PROJECT, Endpoint, Network, Port, PortState, PortStatus
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.net import links
@@ -38,7 +40,7 @@ from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import Store, StoreError
 
 REMEMBERED = 4096
 """The number of removed ports whose addresses are remembered."""
@@ -114,6 +116,7 @@ class AttachmentSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The wanted state of an endpoint. `port` names neither host nor device: both follow from the attachment.
 
     `published`: port numbers of this host, on the network `external`, that are forwarded to the endpoint.
+    `is_owned`: the port is a fact of this host, which does not wait for the store (`agent/replica`).
     """
 
     port: PortSpec
@@ -121,6 +124,7 @@ class AttachmentSpec(msgspec.Struct, frozen=True, kw_only=True):
     link: Veth | Tap = Veth()
     published: tuple[PortNumber, ...] = ()
     external: str | None = None
+    is_owned: bool = False
 
 
 class Attached(msgspec.Struct, frozen=True, kw_only=True):
@@ -141,6 +145,9 @@ class Attachments(Part):
         self._prefix = f"p{_digest(f'{site.config.ovsdb} {site.config.bridge} {self._host}', 4)}-"
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._devices: dict[str, str] = {}
+        self.containers = ContainerReconciler(site)
+        self._is_swept = False
+        self._sweeping = asyncio.Lock()
         self.former = FormerAddresses()
         self._to_check: set[str] = set()
         self._wake = asyncio.Event()
@@ -162,6 +169,7 @@ class Attachments(Part):
                 f"the name of attachment {key[:40]}... is longer than {links.MAX_ALIAS_BYTES} bytes"
             )
         device = self.device_of(key)
+        await self._sweep()
         async with self._alone(device):
             if await self._may_exist(device):
                 if (existing := await self._existing(device, wanted)) is not None:
@@ -176,6 +184,7 @@ class Attachments(Part):
         Its end of the link is not set up. Raises as `attach`.
         """
         device = self.device_of(key)
+        await self._sweep()
         async with self._alone(device):
             if await self._may_exist(device):
                 await self._remove(device)
@@ -186,7 +195,7 @@ class Attachments(Part):
         """Wait until the endpoint of `begin` is up. Raises NotUp; then nothing is left."""
         device = self.device_of(key)
         async with self._alone(device), self._whole(key, device):
-            return await self._come_up(device, port)
+            return await self._come_up(device, port, None)
 
     async def detach(self, key: str) -> bool:
         """Remove an endpoint and free all its resources; False if there was none.
@@ -195,7 +204,9 @@ class Attachments(Part):
         """
         device = self.device_of(key)
         async with self._alone(device):
-            return await self._undo(device)
+            existed = await self._undo(device)
+        await self._site.own.stored()
+        return existed
 
     async def get(self, key: str) -> Attached | None:
         """An endpoint that is plugged in; None if there is none. Raises StoreError."""
@@ -205,6 +216,10 @@ class Attachments(Part):
             if port is None:
                 return None
             return Attached(port=port, device=device, config=await self._config_of(port))
+
+    async def port(self, key: str) -> Port | None:
+        """Return the port of an attachment, whether or not it is up. Raises StoreError."""
+        return await self._port_at(self.device_of(key))
 
     async def mark(self, key: str, mark: str) -> None:
         """Keep `mark`, a word, with an attachment for as long as its link exists. Raises LinkUnusable."""
@@ -231,6 +246,8 @@ class Attachments(Part):
                 yield
         except BaseException as error:
             await asyncio.shield(self._undo(device))
+            if isinstance(error, Exception):
+                await self._site.own.stored()
             if isinstance(error, TimeoutError):
                 raise NotUp(f"{key} is not up after {UP_WITHIN_S:g} s", _SEE_STATUS) from None
             raise
@@ -245,12 +262,33 @@ class Attachments(Part):
         spec = msgspec.structs.replace(
             wanted.port, host=self._host, device=device, namespace=namespace, preferred=preferred
         )
-        port = await self._site.intent(wanted.project).ports.create(spec)
+        if wanted.is_owned:
+            port = await self._site.own.create(wanted.project, spec)
+        else:
+            await self._site.own.stored()  # The device's former port may still be in the store.
+            port = await self._site.intent(wanted.project).ports.create(spec)
         if wanted.published and wanted.external is not None:
             await publish(self._site, port, wanted.published, wanted.external)
         return port
 
-    async def _come_up(self, device: str, port: Port, wanted: AttachmentSpec | None = None) -> Attached:
+    async def _come_up(self, device: str, port: Port, wanted: AttachmentSpec | None) -> Attached:
+        """As `_configure`. Raises NotUp at once if the store refuses the port meanwhile."""
+        own = self._site.own
+
+        def end_if_lost(changed: Collection[str]) -> None:
+            if port.id in own.lost and waiting.when() is None:
+                waiting.reschedule(0)
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0 if port.id in own.lost else None) as waiting:
+                own.records.watchers.append(end_if_lost)
+                try:
+                    return await self._configure(device, port, wanted)
+                finally:
+                    own.records.watchers.remove(end_if_lost)
+        raise NotUp(own.lost.get(port.id, f"port {port.name!r} is not up"), "start the container again")
+
+    async def _configure(self, device: str, port: Port, wanted: AttachmentSpec | None) -> Attached:
         """Wait until the port is up; meanwhile set up the endpoint's end of the link if `wanted` is given."""
         await self._meet_others(port)
         attached = Attached(port=port, device=device, config=await self._config_of(port))
@@ -259,10 +297,26 @@ class Attachments(Part):
             refuse_small_mtu(self._site.engine.view, network)
         if wanted is not None:
             await self._set_up(wanted, attached)
-        status = await self._site.ports.decided(port)
+        is_owned = wanted is None or wanted.is_owned
+        status = await (self._in_force(port) if is_owned else self._site.ports.decided(port))
         if status.state is not PortState.UP:
             raise NotUp(f"port {port.name!r} can't be used", status.reason)
         return attached
+
+    async def _in_force(self, port: Port) -> PortStatus:
+        """Wait for the switch; also for a store that answers, if other hosts have no other source."""
+        own, reporting = self._site.own, self._site.ports
+        others = self._site.engine.view.members("endpoints", port.network).values()
+        # Only the store can say which of two ports has a MAC.
+        has_twin = any(isinstance(e, Endpoint) and e.mac == port.mac and e.host != port.host for e in others)
+        is_stored = (has_twin or not own.has_gossip) and await own.stored()
+        if own.records.port(port.id) is None:
+            raise NotUp(own.lost.get(port.id, f"port {port.name!r} was deleted"), "start the container again")
+        status = await reporting.in_force(port)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_MEETS_WITHIN_S):
+                return await reporting.decided(port) if is_stored else status
+        return status
 
     async def _meet_others(self, port: Port) -> None:
         """Wait for the other endpoints of a network that is new on this host: they arrive a moment later."""
@@ -324,7 +378,7 @@ class Attachments(Part):
         spec, link = wanted.port, wanted.link
         if isinstance(link, Veth) and not links.exists(link.interface, link.namespace):
             return False
-        intent = self._site.intent(wanted.project)
+        intent = (self._site.own if wanted.is_owned else self._site).intent(wanted.project)
         network = await intent.networks.get(spec.network)
         groups = {(await intent.groups.get(group)).id for group in spec.groups}
         return (
@@ -351,12 +405,19 @@ class Attachments(Part):
         try:
             port = await self._port_at(device)
             if port is not None:
-                await self._site.intent(port.project).ports.delete_all([port])
-                self.former.remember(device, port)
+                await self._delete(device, port)
                 await self._let_go(port)
         finally:
             had_link = await self._links.remove(device)
         return had_link or port is not None
+
+    async def _delete(self, device: str, port: Port) -> None:
+        self.containers.forget_port(port.id)
+        if is_attached(port) and self._site.own.records.port(port.id) is not None:
+            self._site.own.remove(port)
+        else:
+            await self._site.intent(port.project).ports.delete_all([port])
+        self.former.remember(device, port)
 
     async def _let_go(self, port: Port) -> None:
         """Wait a moment until the switch has released the device, because it logs an error otherwise."""
@@ -366,14 +427,15 @@ class Attachments(Part):
                     self._has_changed.clear()
                     await self._has_changed.wait()
 
-    async def _port_at(self, device: str) -> Port | None:
-        """Return the port that has the device, read from the store. Raises StoreError."""
-        claim = keys.device(self._host, device)
-        owner = (await self._site.store.get([claim])).items.get(claim)
+    async def _port_at(self, device: str, store: Store | None = None) -> Port | None:
+        """Return the port that has the device; by default from the replica, if any. Raises StoreError."""
+        own, claim = self._site.own, keys.device(self._host, device)
+        store = store or (own.records if own.replica.is_active else own.replica)
+        owner = (await store.get([claim])).items.get(claim)
         if owner is None:
             return None
         bound = keys.bound(self._host, owner.value.decode())
-        record = (await self._site.store.get([bound])).items.get(bound)
+        record = (await store.get([bound])).items.get(bound)
         return None if record is None else decode(Port, record.value)
 
     @asynccontextmanager
@@ -388,28 +450,46 @@ class Attachments(Part):
         """For ever: remove links without a port, and ports without a link."""
         await self._site.engine.gate.opened()
         with self._links.watching(self._links_removed):
+            await self._sweep()
             await self._check_all()
             while await self._wake.wait():
-                async for _ in Retry():
+                async for retry in Retry():
                     self._wake.clear()
-                    to_check, self._to_check = self._to_check, set()
-                    try:
-                        for device in sorted(to_check):
+                    to_check, self._to_check, reason = self._to_check, set(), ""
+                    for device in sorted(to_check):
+                        try:
                             await self._settle(device)
-                            to_check.discard(device)
+                        except TROUBLE as error:
+                            reason = str(error)
+                            self._check_later(device)
+                    if not reason:
                         break
-                    except TROUBLE as error:
-                        log.warning("leftovers can't be removed, trying again", reason=str(error))
-                        self._check_later(*to_check)
+                    log.log(retry.level, "leftovers can't be removed, trying again", reason=reason)
+
+    async def _sweep(self) -> None:
+        """Remove the ports of the last boot, once, because their containers need what they hold."""
+        own = self._site.own
+        async with self._sweeping:
+            if self._is_swept or not own.replica.is_active:
+                return
+            await own.loaded()
+            ports = own.records.find_all(Port, keys.bound.prefix(self._host))
+            linked = await self._links.aliases(self._prefix)
+            for port in filter(is_attached, ports):
+                if port.device and port.device.startswith(self._prefix) and port.device not in linked:
+                    await self._delete(port.device, port)
+            self._is_swept = True
 
     async def _settle(self, device: str) -> None:
         async with self._alone(device):
             has_link = await self._links.exists(device)
             if has_link == (device in self._devices.values()):
                 return
-            # This host's view may lag behind: the store decides.
             if has_link == (await self._port_at(device) is not None):
                 return
+            # A replica that could not be saved lacks ports, so the store has to confirm that none exists.
+            if has_link and await self._port_at(device, self._site.store) is not None:
+                raise StoreError(f"the store still has the port of {device}")
             await self._remove(device)
             log.info("leftover removed", device=device, was="a link" if has_link else "a port")
 
@@ -426,6 +506,8 @@ class Attachments(Part):
                 continue
             port = self._site.engine.view.get(Port, key.id)
             if port is not None and port.device is not None and port.device.startswith(self._prefix):
+                if key.id not in self._devices:
+                    self._check_later(port.device)  # A late commit or a restore may have brought it back.
                 self._devices[key.id] = port.device
             elif key.id in self._devices:
                 self._check_later(self._devices.pop(key.id))

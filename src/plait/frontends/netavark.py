@@ -25,6 +25,7 @@ from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec, V
 from plait.frontends.cni.request import is_domain, port_name
 from plait.frontends.endpoint_config import refuse_small_mtu
 from plait.frontends.engines import labels, options
+from plait.frontends.engines.attaching import attach, network_of
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.options import NetworkOptions
 from plait.frontends.engines.podman import PodmanLabels
@@ -34,7 +35,6 @@ from plait.frontends.engines.provisioning import (
     propose_prefix,
     provide,
 )
-from plait.frontends.engines.serving import attach, wait_for_store
 from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of, published_beside
 from plait.intent import IntentError, PortSpec
@@ -229,7 +229,7 @@ class Netavark(Part):
                 return await self._create(_read(call.config, dict[str, Any]))
             case ("setup", namespace):
                 container = _read(call.config, PodmanContainer)
-                return await wait_for_store(lambda: self._set_up(container, namespace))
+                return await self._set_up(container, namespace)
             case ("teardown", _):
                 await self._attachments.detach(_read(call.config, PodmanContainer).key)
                 return None
@@ -262,6 +262,7 @@ class Netavark(Part):
         provided = await provide(
             intent, network.plait_name, requested, subnets, is_internal=network.internal, keep=keep
         )
+        await self._site.own.use_network(requested.project, provided.network.id)
         there = await intent.subnets.list(provided.network.id)
         return asked | {
             "subnets": [{"subnet": each.prefix, "gateway": each.gateway} for each in there],
@@ -299,7 +300,7 @@ class Netavark(Part):
         numbers = numbers_of(container)
         if not numbers or not container.network.publishes:
             return wanted
-        network = await self._site.intent(wanted.project).networks.get(wanted.port.network)
+        network = await network_of(self._site, wanted)
         try:
             outside = await outside_of(self._site, wanted.project, network.id)
         except IntentError as error:

@@ -15,7 +15,7 @@ from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import load_external
-from plait.intent.lookup.uses import uses_of_all
+from plait.intent.lookup.uses import uses_of
 from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.host_uplink import is_host_uplink
@@ -42,8 +42,8 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
     """
     if not numbers:
         return
-    wanted, published = merged(numbers), site.intent(port.project).published
-    network = (await load_external(site.store, port.project, external)).network
+    wanted, published = merged(numbers), site.nearest(port.project, port.network).published
+    network = (await load_external(published.store, port.project, external)).network
     uplink = site.host_uplink if is_host_uplink(network) else None
     if uplink is not None:
         listeners = [at for each in wanted for at in each.listeners]
@@ -57,6 +57,8 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
     try:
         if uplink is not None:
             await uplink.in_force([each.id for each in made])
+        if not site.own.has_gossip:
+            await site.own.stored()
     except BaseException:
         await asyncio.shield(published.unpublish_all([each.id for each in made]))
         raise
@@ -65,9 +67,10 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
 async def published_beside(site: Site, namespace: str, port: str = "") -> Publication | None:
     """Return a container's published port that uses a network other than that of `port`."""
     beside = site.engine.view.members("ports of namespace", namespace)
-    others = [id for id, each in beside.items() if isinstance(each, Port) and id != port]
-    for uses in (await uses_of_all(site.store, others)).values() if others else ():
-        for publication in uses.publications:
+    for other in [each for id, each in beside.items() if isinstance(each, Port) and id != port]:
+        for publication in (
+            await uses_of(site.nearest(other.project, other.network).store, other.id)
+        ).publications:
             return publication
     return None
 
@@ -79,7 +82,7 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
     there is none.
     """
     id = external or await _led_out_to(site, project, network)
-    return (await network_names(site.store, [id], project=project))[id]
+    return (await network_names(site.nearest(project, network).store, [id], project=project))[id]
 
 
 async def leads_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
@@ -90,32 +93,29 @@ async def leads_out(site: Site, project: str, network: str, external: str | None
     if await is_routed_out(site, project, network, external):
         return True
     with suppress(NotFound):
-        view = await load(site.store, project, network)
+        view = await load(site.nearest(project, network).store, project, network)
         return view.network.physical is not None and any(each.gateway for each in view.subnets)
     return False
 
 
 async def is_routed_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
-    """Whether a router gives a network (an id) egress. Reads the store, because the view may lag behind.
-
-    Raises StoreError.
-    """
+    """Whether a router gives a network (an id) egress. Raises StoreError."""
     with suppress(IntentError):
         await outside_of(site, project, network, external)
         return True
     return False
 
 
-async def external_of(site: Site, network: str) -> str | None:
+async def external_of(site: Site, project: str, network: str) -> str | None:
     """Return the id of the external network to which a router gives a network (an id) egress."""
-    gateways = (each.gateway for each in await routers_on(site.store, network))
+    gateways = (each.gateway for each in await routers_on(site.nearest(project, network).store, network))
     return next((each.network for each in gateways if each is not None), None)
 
 
 async def _led_out_to(site: Site, project: str, network: str) -> str:
-    if (external := await external_of(site, network)) is not None:
+    if (external := await external_of(site, project, network)) is not None:
         return external
-    of = await site.intent(project).networks.get(network)
+    of = await site.nearest(project, network).networks.get(network)
     if of.is_internal:
         raise IntentError(
             f"no port can be published, because network {of.name!r} is internal",

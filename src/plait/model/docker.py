@@ -60,6 +60,11 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     router: str | None = None
     listen: str = ""
 
+    @property
+    def is_of_swarm(self) -> bool:
+        """Whether a swarm's managers have created it. Their ids have 25 characters, and an engine's 64."""
+        return len(self.id) == 25
+
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
         checks.name(self.network, "network id")

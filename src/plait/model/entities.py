@@ -677,7 +677,7 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
     `ips`: the port's own, those of its address pairs that the endpoint uses, and those that its host learned
     (`learned`). `macs`: (address, MAC) of addresses at another MAC than `mac`. `groups`: the port's. `names`:
     all of its DNS names, lower-case and sorted. `direct_number`: its index in its host's direct ranges; 0: it
-    has none.
+    has none. `backends`: its place in services, as JSON (`view/announced.py`).
     """
 
     kind: ClassVar[str] = "endpoint"
@@ -694,6 +694,7 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
     learned: tuple[str, ...] = ()
     macs: tuple[tuple[str, str], ...] = ()
     direct_number: int = 0
+    backends: str = ""
 
     def __post_init__(self) -> None:
         checks.in_range(self.direct_number, 0, LAST_NUMBER, "direct number")

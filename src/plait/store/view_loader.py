@@ -120,6 +120,8 @@ class Source:
 
     def take(self, items: Items, *, is_full: bool) -> None:
         there: set[Subject] = set()
+        if is_full:
+            self._index, self._kept = set(), []
         for rest, value in items.items():
             if (subject := subject_at(self.prefix + rest)) is None:
                 (self._index.discard if value is None else self._index.add)(rest)
@@ -210,6 +212,8 @@ class NetworkSource(Source):
 
     def take(self, items: Items, *, is_full: bool) -> None:
         super().take(items, is_full=is_full)
+        if is_full:
+            self.places.clear()
         for rest, value in items.items():
             folder, _, place = rest.partition("/")
             if folder == "router" and value is None:

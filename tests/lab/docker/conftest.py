@@ -11,7 +11,6 @@ from tests.lab.docker.containers import says
 from tests.lab.outside.ways import external
 
 from plait.intent import audit
-from plait.intent.closing import closed_group
 from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import plait_command
@@ -19,6 +18,7 @@ from plait.lab.lab import Lab
 from plait.lab.switch import run
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Network
+from plait.model.policy import CLOSED
 from plait.store import keys
 
 PLUGIN = "plait:latest"
@@ -53,8 +53,6 @@ def internet(lab: Lab) -> Network:
 
 @pytest.fixture(scope="package")
 def all_engines(lab: Lab) -> Engines:
-    # The group stays: it is no container's.
-    lab.frontend.run(closed_group)
     return start_engines(lab.hosts.values())
 
 
@@ -146,10 +144,13 @@ def _clear(engine: Engine) -> None:
 def _stands(lab: Lab, internet: Network) -> dict[str, set[str]]:
     """All that Docker could have left in the store and on the hosts.
 
-    Addresses that hosts have outside are theirs, once they had a use for them.
+    Addresses that hosts have outside are theirs, once they had a use for them. The group that closes ports
+    stays, too.
     """
     stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
     passing = (keys.CURSORS, keys.HEALTH, keys.HOSTS)
-    things = {key for key in stored if not key.startswith(passing) and internet.id not in key}
+    closed = stored.get(keys.name("group", "default", CLOSED))
+    lasting = (internet.id, CLOSED, closed.value.decode() if closed else CLOSED)
+    things = {key for key in stored if not key.startswith(passing) and not any(id in key for id in lasting)}
     devices = {name: set(host.run("ls", "/sys/class/net").split()) for name, host in lab.hosts.items()}
     return {"the store": things, **devices}

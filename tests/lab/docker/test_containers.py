@@ -102,6 +102,7 @@ def test_docker_refuses_impossible_options_with_the_reason(
     for number in range(3, 7):
         start(h2, small, f"another{number}")
     assert "subnet 10.8.0.0/29 is full: 5 of 5 addresses in use" in refused(h1, *run, IMAGE)
+    lab.host("h1").run(plait_command(), "host-uplink", "disable", small)
     lab.frontend.run(lambda intent: intent.networks.delete(small, cascade=True))
     assert "stands for no network of Plait's: 'docker network rm' it" in refused(h1, *run, IMAGE)
 

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
-from tests.lab.docker.containers import address, says, start
+from tests.lab.docker.containers import address, problems, says, start
 from tests.support import power
 
 from plait.frontends.docker.protocol import GENERIC, MAC
+from plait.intent.closing import closed_group
 from plait.lab.engine import WITHOUT_BRIDGE, ask, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
@@ -82,7 +83,9 @@ def test_an_address_that_docker_gives_back_late_stays_with_its_next_container(
             call("NetworkDriver.CreateEndpoint", **about, Interface=interface)
             call("NetworkDriver.DeleteEndpoint", **about)
     call("IpamDriver.ReleaseAddress", PoolID=pool, Address="10.13.0.2")
-    assert [port.mac for port in ports(lab, web)] == ["02:00:00:00:00:12"], "the first container's call"
+    wait_until(
+        lambda: [port.mac for port in ports(lab, web)] == ["02:00:00:00:00:12"], "the second one stays"
+    )
     call("IpamDriver.ReleaseAddress", PoolID=pool, Address="10.13.0.2")
     assert not ports(lab, web), "its own call"
 
@@ -91,7 +94,7 @@ def test_an_address_that_docker_gives_back_late_stays_with_its_next_container(
 def test_endpoint_is_removed_when_dockerd_never_finished_it(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
-    web = network("--subnet", "10.12.0.0/24")
+    web = network("--subnet", "10.12.0.0/24", hosts=("h1",))
     plugin = lab.host("h1").directory / "plugins" / "plait.sock"
     options = {MAC: "02:00:00:00:00:12"}
     given = ask(plugin, "POST", "/IpamDriver.RequestAddress", {"PoolID": "10.12.0.0/24", "Options": options})
@@ -101,8 +104,10 @@ def test_endpoint_is_removed_when_dockerd_never_finished_it(
     assert len(ports(lab, web)) == 1
     (docker,) = [each["Id"] for each in engines["h1"].ask("GET", "/networks") if each["Name"] == web]
     about = {"NetworkID": docker, "EndpointID": "e" * 64}
+    lab.frontend.run(closed_group)
     filtered = about | {"Interface": {"MacAddress": "02:00:00:00:00:13"}, "Options": {"plait.groups": CLOSED}}
     assert "Address" in ask(plugin, "POST", "/NetworkDriver.CreateEndpoint", filtered)["Interface"]
+    wait_until(lambda: len(ports(lab, web)) == 2, "the store has both ports")
     engines["h1"].kill_dockerd()
     lab.host("h1").kill_agent()
     lab.host("h1").start_agent(docker=True)
@@ -197,7 +202,7 @@ def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
 
 @pytest.mark.slow
 def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_host() -> None:
-    """A site gets its power back, and the store takes longer than Docker is kept waiting."""
+    """A site gets its power back, the store is late, and the host has no replica to start containers from."""
     with Lab.up(lab_name(), hosts=1, cluster=True) as lab:
         lab.start_agents(docker=True)
         (engine,) = start_engines(lab.hosts.values()).values()
@@ -208,10 +213,12 @@ def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_ho
         lab.storage.stop()
         power.cut(lab, "h1")
         power.restore(lab, "h1")
+        next(host.directory.rglob("replica")).unlink()
         host.start_agent(docker=True)
         wait_until((host.directory / "plugins/plait.sock").exists, "the agent has its plugin's socket")
         engine.start(WITHOUT_BRIDGE)
         assert "Plait starts it when the store is back" in engine.docker("inspect", "server")
+        wait_until(lambda: "'server' could not start" in problems(lab, "h1"), "the status names it")
         # Docker 29 does this to a container that the plugin refuses after `CreateEndpoint`.
         engine.docker("network", "disconnect", "web", "stripped")
         lab.storage.start()

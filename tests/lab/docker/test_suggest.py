@@ -52,7 +52,7 @@ def test_rules_cover_both_hosts_and_the_first_connection_after_each_start(
     up(h2, "db")
     up(h1, "visitor")
     follow = [
-        "env",
+        *("ip", "netns", "exec", h1.host.namespace, "env"),
         *(f"{key}={each}" for key, each in h1.host.env.items()),
         plait_command(),
         "traffic",

@@ -155,3 +155,19 @@ def test_answers_name_their_gaps_and_keep_their_times_through_a_restart(pair: La
         assert (after["agent_view"], after["hosts"][0]) == (before["agent_view"], before["hosts"][0])
         members = [(each["role"], each["state"]) for each in json_on_h2(pair, "cluster status", 5)]
         assert members == [("manager", "dead"), ("host", "alive")]
+
+
+@pytest.mark.slow
+def test_an_agent_that_starts_without_the_store_withdraws_a_host_that_died_meanwhile(pair: Lab) -> None:
+    h2 = pair.host("h2")
+    for line in ("service create shop --network blue --port 80", "backend add shop on-h1"):
+        on_h2(pair, line, 0)
+    all_know_all(pair)
+    with cut_off(pair, "h2"):
+        h2.kill_agent()
+        netns.ip_batch(["link set h1 down"], namespace=pair.settings.fabric)
+        h2.start_agent(**OPTIONS)
+        wait_until(lambda: "h2 leads" in str(misled(pair)), "h2 withdraws h1", timeout_s=PATIENCE_S)
+        assert "dead" in on_h2(pair, "service show shop", 5).stdout
+        netns.ip_batch(["link set h1 up"], namespace=pair.settings.fabric)
+        all_know_all(pair)

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.unit.agent.scene import on_each_state
+from tests.unit.frontends.sites import site_of
 
 from plait.agent.engine import Engine
-from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import DockerPlugin
@@ -60,7 +60,7 @@ async def dockerd(tmp_path: Path) -> AsyncIterator[Dockerd]:
     engine.gate.open()
     on_each_state(engine, dockerd.states.put_nowait)
     config = Config(host="h1", state_dir=tmp_path)
-    site = Site(config, MemoryStore(), engine, None, ask_docker=dockerd.ask)
+    site = site_of(config, MemoryStore(), engine, ask_docker=dockerd.ask)
     following = asyncio.create_task(DockerPlugin(site, Attachments(site)).follow())
     yield dockerd
     following.cancel()

@@ -4,9 +4,8 @@ import asyncio
 from collections.abc import Mapping
 
 import pytest
+from tests.unit.frontends.sites import site_of
 
-from plait.agent.engine import Engine
-from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.docker.networks import MOST_PROPOSED, DockerNetworks
 from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, Pool, PoolRequest
@@ -24,10 +23,16 @@ class Cluster:
         self.store = MemoryStore()
         self.intent = Intent(self.store)
         self._number = 0
+        self._sites = []
 
     def host(self, name: str) -> DockerNetworks:
-        ports = None  # Networks ask for none.
-        return DockerNetworks(Site(Config(host=name), self.store, Engine(name), ports))
+        self._sites.append(site_of(Config(host=name), self.store))
+        return DockerNetworks(self._sites[-1])
+
+    async def catch_up(self) -> None:
+        """Do the work of the hosts' watches, which don't run here."""
+        for site in self._sites:
+            await site.own.replica.refresh()
 
     def new_id(self) -> str:
         self._number += 1
@@ -130,6 +135,7 @@ async def test_a_network_that_docker_has_is_deleted_by_force_alone(cluster: Clus
     with pytest.raises(InUse, match="is in a Docker network of host 'h1'"):
         await cluster.intent.subnets.delete(subnet.id)
     await cluster.intent.networks.delete("web", cascade=True)
+    await cluster.catch_up()
     assert await h1.find(id) is None
     assert await audit(cluster.store) == []
 
@@ -240,7 +246,8 @@ async def test_an_internal_network_stays_so_whatever_comes_later(cluster: Cluste
         await cluster.create(h2, network="db", external="office")
     # An earlier agent made networks that did not know it.
     await cluster.intent.networks.set("db", is_internal=False)
-    await h2.keep_in(await h1.get(id))
+    await cluster.catch_up()
+    await h1.keep_in(await h1.get(id))
     assert (await cluster.intent.networks.get("db")).is_internal
 
 

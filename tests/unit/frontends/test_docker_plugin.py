@@ -4,8 +4,8 @@ import json
 from typing import Any
 
 import pytest
+from tests.unit.frontends.sites import site_of
 
-from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
@@ -38,7 +38,7 @@ CALLS = {
 
 @pytest.fixture
 def site() -> Site:
-    return Site(Config(host="h1"), MemoryStore(), Engine("h1"), None)
+    return site_of(Config(host="h1"), MemoryStore())
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from plait.agent.engine import Engine
-from plait.agent.frontend import Site
+from tests.unit.frontends.sites import site_of
+
 from plait.agent.options.config import Config
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.networks import OF_SWARM
@@ -24,7 +24,7 @@ GIVE = json.dumps({"PoolID": f"{OF_SWARM}10.0.0.0/24", "Address": ""}).encode()
 
 
 def plugin(store: MemoryStore, engine: Path) -> DockerPlugin:
-    site = Site(Config(host="h1", docker_engine=engine), store, Engine("h1"), None)
+    site = site_of(Config(host="h1", docker_engine=engine), store)
     return DockerPlugin(site, Attachments(site))
 
 

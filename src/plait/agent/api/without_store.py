@@ -81,6 +81,7 @@ class WithoutStore(Part):
 
     def _sources(self) -> Iterator[Records]:
         """Yield all records of the answer. A later source replaces the keys of an earlier one."""
+        yield {key: item.value for key, item in self._driver.own.records.items.items()}
         yield from other_ports(self._view)
         yield intent_in(self._view)
         yield other_agents(self._view)

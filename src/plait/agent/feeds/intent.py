@@ -13,6 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.prefixes import PrefixFollower
 from plait.agent.feeds.sources import AGENT_SOURCES, ExternalSource, PortsSource, ReportingDecoder
 from plait.agent.part import Part
+from plait.agent.replica.replica import Replica
 from plait.model import host_uplink
 from plait.model.entities import LiveHost, Network
 from plait.model.view.needs import Needs
@@ -42,7 +43,7 @@ class IntentFeed(Part):
     `unwatched` returns the networks whose endpoints are looked up on demand instead of being watched.
     `physicals`: the physical networks of the configured uplinks, which count until the switch is read.
     `can_have_host_uplink`: the host uplink is followed, although the switch has no port to it yet.
-    `read_additions`: see `PrefixFollower`.
+    `read_additions`, `replica`: see `PrefixFollower`.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class IntentFeed(Part):
         on_strangers: Callable[[Set[str]], None] = lambda names: None,
         can_have_host_uplink: bool = False,
         read_additions: ReadSnapshots | None = None,
+        replica: Replica | None = None,
     ) -> None:
         self._living = living or partial(living_hosts, store, assumed_alive=tuple(engine.view.all(LiveHost)))
         self._store = store
@@ -83,6 +85,7 @@ class IntentFeed(Part):
             on_complete=self._recheck_ports,
             on_store=on_store,
             read_additions=read_additions or store.snapshots,
+            replica=replica,
         )
         here = engine.view.host
         self._of_uplinks: tuple[SourceId, ...] = (
@@ -186,6 +189,8 @@ class IntentFeed(Part):
                         are_known = True
                         continue
                     case Unavailable(reason):
+                        self._take_in_hosts()
+                        are_known = True
                         self._on_store(reason)
                         continue
                     case Available():

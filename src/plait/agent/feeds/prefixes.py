@@ -8,6 +8,7 @@ Rule 3: an object that is not needed any more leaves the view after all objects 
 Rule 4: determining the needed sources may be much work. So it is skipped when nothing new can be named: after
 ports in networks and groups that have other ports here. Backends rarely name more: after them it is done
 later.
+Rule 5: a prefix that the replica has is read there, with the host's own changes, and costs no second watch.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from contextlib import aclosing
 
 from plait.agent.engine import MOMENT_S, Engine
 from plait.agent.feeds.sources import PortsSource
+from plait.agent.replica.replica import Replica
 from plait.model.services import Backend
 from plait.model.view.records import Change
 from plait.retry import Retry
@@ -51,7 +53,10 @@ class PrefixFollower:
         on_complete: Callable[[list[Source]], None],
         on_store: Callable[[str], None],
         read_additions: ReadSnapshots,
+        replica: Replica | None,
     ) -> None:
+        self._replica = replica
+        self._replicated: set[str] = set()
         self._store = store
         self._read_additions = read_additions
         self._engine = engine
@@ -78,6 +83,9 @@ class PrefixFollower:
         # Sources of the last view count as followed, so that those that are not needed any more are removed.
         self._loader.open(self._loader.in_view())
         async with asyncio.TaskGroup() as tasks:
+            if self._replica is not None:
+                await self._replica.ready.wait()
+                self._replica.on_scope = self._scope_changed
             self._follow_wanted(tasks)
             while True:
                 await self._wake.wait()
@@ -96,6 +104,17 @@ class PrefixFollower:
                     await self._engine.switch_rests.wait()
                 self._follow_wanted(tasks)
                 self._report_complete()
+
+    def _scope_changed(self) -> None:
+        """Stop following the sources that have entered or left the replica, so that they begin anew."""
+        for name in list(self._tasks):
+            if self._is_replicated(self._sources[name]) != (name in self._replicated):
+                self._tasks.pop(name).cancel()
+                self._are_followed = set()
+                self.recompute()
+
+    def _is_replicated(self, source: Source) -> bool:
+        return self._replica is not None and self._replica.has(source.prefix)
 
     def _can_wait(self, changes: list[Change]) -> bool:
         """Whether to determine the needed sources later, once for all changes until then."""
@@ -133,16 +152,21 @@ class PrefixFollower:
             self._engine.gate.wait_for(*fresh)
             self._incomplete |= fresh
             begin = [self._sources[name] for name in sorted(fresh)]
-            first = read_together(self._reader_of(begin), (source.prefix for source in begin))
+            replicated = {source.name for source in begin if self._is_replicated(source)}
+            self._replicated = (self._replicated & (wanted - fresh)) | replicated
+            stored = [source for source in begin if source.name not in replicated]
+            first = read_together(self._reader_of(stored), (source.prefix for source in stored))
             for source in begin:
-                following = self._follow_source(source, first[source.prefix])
+                following = self._follow_source(source, first.get(source.prefix))
                 self._tasks[source.name] = tasks.create_task(following, name=source.name)
             if left := self._sources.keys() - wanted:
                 self._leave(left)
 
     def _reader_of(self, sources: Iterable[Source]) -> ReadSnapshots:
         """Return the quicker way to read for networks and groups that are new to a complete view."""
-        are_objects = all(isinstance(source, NetworkSource | GroupSource) for source in sources)
+        are_objects = all(
+            isinstance(source, NetworkSource | GroupSource) and not source.is_read for source in sources
+        )
         return self._read_additions if are_objects and self._engine.gate.is_open else self._store.snapshots
 
     def _leave(self, names: set[str]) -> None:
@@ -163,12 +187,14 @@ class PrefixFollower:
             self._on_complete(complete)
             self._engine.gate.mark_complete(*names)
 
-    async def _follow_source(self, source: Source, first: SharedSnapshots) -> None:
-        async with aclosing(follow(self._store, source.prefix, first=first)) as news:
+    async def _follow_source(self, source: Source, first: SharedSnapshots | None) -> None:
+        store = self._replica.records if self._replica is not None and first is None else self._store
+        async with aclosing(follow(store, source.prefix, first=first)) as news:
             async for item in news:
                 match item:
                     case Full(_, items):
-                        self._on_store("")
+                        if store is self._store:
+                            self._on_store("")
                         await self._take(source, items, is_full=True)
                     case Changes(_, changes):
                         changed = {change.key: change.value for change in changes}
@@ -180,9 +206,9 @@ class PrefixFollower:
 
     async def _take(self, source: Source, items: Items, *, is_full: bool) -> None:
         named = {key.removeprefix(source.prefix): value for key, value in items.items()}
-        rests = (
-            await self._checked(source, named, is_full=is_full) if isinstance(source, PortsSource) else named
-        )
+        rests: Items = named
+        if isinstance(source, PortsSource) and source.name not in self._replicated:
+            rests = await self._checked(source, named, is_full=is_full)
         # A cancelled task may still hold changes.
         if self._sources.get(source.name) is source:
             source.take(rests, is_full=is_full)

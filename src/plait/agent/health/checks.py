@@ -11,7 +11,7 @@ host's switch was restarted, or because the namespace that checks come from was 
 
 import asyncio
 import random
-from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
@@ -22,6 +22,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.health.probing import CheckedBackend, HealthProbe, ProbeResult, ask, checked_at, open_sockets
 from plait.agent.part import Part
+from plait.agent.replica.records import ReplicaRecords
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
@@ -58,8 +59,16 @@ class _WatchedBackend:
 class HealthChecks(Part):
     """The scheduler of health checks."""
 
-    def __init__(self, engine: Engine, store: Store, place: HostServicesPlace, *, switch: SwitchLink) -> None:
-        self._verdicts = BackendVerdicts(engine, store)
+    def __init__(
+        self,
+        engine: Engine,
+        store: Store,
+        place: HostServicesPlace,
+        *,
+        switch: SwitchLink,
+        replica: ReplicaRecords,
+    ) -> None:
+        self._verdicts = BackendVerdicts(engine, store, replica)
         self._engine = engine
         self._place = place
         self._switch = switch
@@ -247,16 +256,18 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
         verdicts --differ from the stored records?--> one commit, if the port is still here and a backend
 
     State, not history: this host corrects every record of its backends that differs from its verdict, also
-    after the store was restored from a backup. While the store is unavailable, the stored records stay in
-    force.
+    after the store was restored from a backup. A verdict on a service of the `replica` applies at once, and
+    reaches other hosts with the endpoint. Any other verdict waits for the store.
 
     If a port has moved, its new host checks it: the move changed the binding, on which our commit depends.
     """
 
     WHAT = "health of backends"
 
-    def __init__(self, engine: Engine, store: Store) -> None:
+    def __init__(self, engine: Engine, store: Store, replica: ReplicaRecords | None = None) -> None:
         super().__init__(store)
+        self._replica = replica or ReplicaRecords(engine.view.host, None)
+        self._replica.watchers.append(self._replica_changed)
         self._engine = engine
         self._verdicts: dict[str, BackendHealth] = {}
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -265,18 +276,40 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
         """Set a backend's verdict."""
         self._verdicts[health.id] = health
         self.set(health.id, health)
+        key, replica = self._depends_on(health.id).health, self._replica
+        if (
+            replica.prefix_of(key)
+            and replica.port(health.port)
+            and replica.find(BackendHealth, key) != health
+        ):
+            replica.change({key: health})
 
     def remove(self, id: str) -> None:
         """Remove a backend's verdict, because it is removed or not checked any more."""
         self._verdicts.pop(id, None)
         self.set(id, None)
+        if (key := self._depends_on(id).health) in self._replica.pending:
+            self._replica.settle({key: self._replica.pending[key]})
+
+    def _replica_changed(self, changed: Collection[str]) -> None:
+        """Write a pending verdict once the store has its backend, and settle it once the store has it."""
+        for key in changed:
+            match key.removeprefix(keys.SERVICES).split("/"):
+                case [service, _, port] if key.startswith(keys.SERVICES):
+                    id, health = f"{service}/{port}", keys.backend_health(service, port)
+                    if (pending := self._replica.pending.get(health)) is None:
+                        continue
+                    if pending.value == self._replica.stored_value(health):
+                        self._replica.settle({health: pending})
+                    elif id in self._verdicts:
+                        self.set(id, self._verdicts[id])
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for kind, id in dirty:
             if kind == "backend health" and id in self._verdicts:
                 health = self._verdicts[id]
                 if self._engine.view.get(BackendHealth, id) != health:
-                    self.set(id, health)
+                    self.put(health)
 
     def _depends_on(self, id: str) -> "_Keys":
         return _Keys.of(id, self._engine.view.host)

@@ -21,6 +21,7 @@ from plait.agent.report.port_state import PortEvaluator, PortVerdict
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port, PortState, PortStatus
+from plait.model.view.announced import with_backends
 from plait.model.view.records import Key
 from plait.reach.api import Reach, ReachUnavailable
 from plait.retry import Retry
@@ -42,7 +43,12 @@ class Reporting(Part):
         reach: Reach,
         device_problem: Callable[[Port], str | None],
         is_group_complete: Callable[[str], bool],
+        *,
+        announces_backends: bool = False,
     ) -> None:
+        self._announces_backends = announces_backends
+        self._progress = asyncio.Event()
+        self._to_repeat: set[str] = set()
         self._engine = engine
         self._reach = reach
         self.statuses = Statuses(engine, store, self._judge_again)
@@ -65,6 +71,7 @@ class Reporting(Part):
     def confirmed(self) -> None:
         """The switch confirmed a portion: ports that waited may be up."""
         self._judge.is_switch_ready = True
+        self._progress.set()
         if self._waiting:
             self._dirty |= self._waiting
             self._waiting.clear()
@@ -96,6 +103,22 @@ class Reporting(Part):
         self._dirty.update(ports)
         self._wake.set()
 
+    def repeat(self, port: str) -> None:
+        """Report a port again that the store has only now, because it keeps no reports of unknown ports."""
+        self._to_repeat.add(port)
+        self._judge_again([port])
+
+    async def in_force(self, port: Port) -> PortStatus:
+        """Return a port's status once the switch has it with its groups, or once it can't come up."""
+        while True:
+            known = self._engine.view.get(Port, port.id)
+            if known is not None and {*port.groups, *port.ips} <= {*known.groups, *known.ips}:
+                verdict = self._judge.judge_all([port.id])[port.id]
+                if verdict and verdict.status and verdict.status.state is not PortState.DOWN:
+                    return verdict.status
+            self._progress.clear()
+            await self._progress.wait()
+
     async def decided(self, port: Port) -> PortStatus:
         """Return a port's status, once it is up and announced to other hosts, or once it can't come up."""
         is_judged = asyncio.Event()
@@ -113,6 +136,7 @@ class Reporting(Part):
                 del self._listeners[port.id]
 
     def _on_dirty(self, dirty: set[Key]) -> None:
+        self._progress.set()
         for key in dirty:
             if key.kind in ("port", "station"):
                 if (
@@ -126,6 +150,9 @@ class Reporting(Part):
                 self._dirty.update(self._engine.view.members("subports", key.id))
             elif key.kind in ("network", "subnets"):
                 self._dirty |= self._engine.view.members("ports of network", key.id).keys()
+            elif key.kind in ("backend", "backend health") and self._announces_backends:
+                if self._engine.view.get(Port, port := key.id.partition("/")[2]) is not None:
+                    self._dirty.add(port)
             elif key.kind == "group":
                 self._dirty |= self._engine.view.members("ports of group", key.id).keys()
             elif key.kind in ("room", "tunnels", "uplinks"):
@@ -169,6 +196,8 @@ class Reporting(Part):
         for id, verdict in self._judge.judge_all(to_check).items():
             if verdict is None:
                 self._waiting.add(id)
+            elif verdict.endpoint is not None and self._announces_backends:
+                verdicts[id] = PortVerdict(verdict.status, with_backends(verdict.endpoint, self._engine.view))
             else:
                 verdicts[id] = verdict
         return verdicts
@@ -192,6 +221,10 @@ class Reporting(Part):
 
     async def _report(self, verdicts: dict[str, PortVerdict]) -> None:
         self._announcing = frozenset(verdicts)
+        self._doubt(
+            [self._announced[id] for id in self._to_repeat & verdicts.keys() if id in self._announced]
+        )
+        self._to_repeat -= verdicts.keys()
         try:
             try:
                 await self._announce(verdicts)

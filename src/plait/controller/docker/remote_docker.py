@@ -92,7 +92,12 @@ class RemoteDocker(Part):
         await relay.call("ask_here")
         self._site.engine.components.set(COMPONENT, "ok")
         async with asyncio.TaskGroup() as tasks:
-            works = self._attachments.run(), self._docker.follow(), self._settling.run()
+            works = (
+                self._attachments.run(),
+                self._attachments.containers.run(),
+                self._docker.follow(),
+                self._settling.run(),
+            )
             parts = [tasks.create_task(work) for work in works]
             await relay.ended.wait()
             for part in parts:

@@ -57,6 +57,13 @@ def service_port(service: Service, declared: Sequence[ServicePort], port: int | 
 
 
 class _HttpLabel(FeatureLabel):
+    def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
+        found = []
+        for name, number in parse(text).items() if settings.service is None else ():
+            with suppress(Invalid):  # `apply` reports it, and serves the other names.
+                found.append(_own_service(name, number, settings))
+        return found
+
     async def apply(
         self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join
     ) -> None:
@@ -82,19 +89,21 @@ async def _port_for(intent: Intent, name: str, ports: Sequence[Port]) -> Port:
     return ports[0]
 
 
+def _own_service(name: str, number: int | None, settings: ContainerSettings) -> ContainerSettings:
+    return ContainerSettings(
+        # With its dots, the service's name would hide the public one in its network's DNS.
+        service=shortened(name.replace(".", "_")),
+        ports=(ServicePort(Protocol.TCP, HTTP_PORT, number or container_port(name, settings.exposed)),),
+        health=settings.health,
+        is_auxiliary=True,
+    )
+
+
 async def _route(
     intent: Intent, name: str, number: int | None, settings: ContainerSettings, port: Port, join: Join
 ) -> None:
     if settings.service is None:
-        target = number or container_port(name, settings.exposed)
-        own = ContainerSettings(
-            # With its dots, the service's name would hide the public one in its network's DNS.
-            service=shortened(name.replace(".", "_")),
-            ports=(ServicePort(Protocol.TCP, HTTP_PORT, target),),
-            health=settings.health,
-            is_auxiliary=True,
-        )
-        service, number = await join(port, own), HTTP_PORT
+        service, number = await join(port, _own_service(name, number, settings)), HTTP_PORT
     else:
         service = await join(port, settings)
         number = service_port(service, settings.ports, number)

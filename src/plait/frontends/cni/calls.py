@@ -20,9 +20,9 @@ from plait.frontends.cni.request import (
     read,
     spec_of,
 )
+from plait.frontends.engines.attaching import attach, network_of
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels
-from plait.frontends.engines.serving import attach
 from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of
 from plait.intent import IntentError, NotUp
@@ -96,7 +96,7 @@ class Cni(Part):
         """Publish ports where the network has egress, if the configuration names none. Raises CniError."""
         if not wanted.published or wanted.external is not None:
             return wanted
-        network = await self._site.intent(wanted.project).networks.get(wanted.port.network)
+        network = await network_of(self._site, wanted)
         try:
             external = await outside_of(self._site, wanted.project, network.id)
         except IntentError:
@@ -114,7 +114,9 @@ class Cni(Part):
             reason = f"the agent is starting, and waits for {', '.join(sorted(awaited))}"
             raise CniError(ErrorCode.NOT_AVAILABLE, reason)
         try:
-            intent = self._site.intent(config.project)
+            own = self._site.own
+            is_local = own.replica.outage and not config.kubernetes
+            intent = own.intent(config.project) if is_local else self._site.intent(config.project)
             await intent.networks.get(config.network or config.name)
             for group in config.groups:
                 await intent.groups.get(group)

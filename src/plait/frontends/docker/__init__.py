@@ -11,8 +11,9 @@ package         the plugin for swarms
 engine          the Docker Engine API: containers and events, as types
 activation      Docker's socket, which is not used while a connection would start Docker
 containers      follows Docker's events, and removes leftovers of crashes
-applying        applies the names and labels of one container, and drains it when it stops
+describing      an inspected container as the record that all engines share
 dns_servers     containers with DNS servers of their own
 service_labels  labels of a swarm's services, for the hosts of their tasks
-starting        the container that is starting, and those that could not start without the store
+starting        the container that is starting
+refused         containers that Docker could not restart
 """

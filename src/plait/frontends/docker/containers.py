@@ -15,19 +15,22 @@ from contextlib import aclosing, suppress
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.applying import BackendDrainer, LabelledContainer, LabelReconciler
+from plait.frontends.docker.describing import Describer, lacks_default_route, member_of
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, DockerEndpoints, key_of
 from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
+from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.engines import labels
+from plait.frontends.engines.containers import problem_of
 from plait.frontends.http import HttpError
-from plait.intent import IntentError
-from plait.model.services import Service
+from plait.intent import IntentError, NotFound
+from plait.model.services import Readiness
 from plait.model.view.records import Key
 from plait.retry import Retry
 from plait.store import keys
@@ -36,7 +39,6 @@ from plait.store.follow import Changes, follow
 
 log = structlog.get_logger("plait.docker")
 
-_COMPONENT = "containers"
 AT_ONCE = 8
 """Containers inspected at the same time; the inspection of one that is being started waits for its start."""
 _ENGINE = "Docker engine"
@@ -53,6 +55,7 @@ class ContainerFollower:
         networks: DockerNetworks,
         endpoints: DockerEndpoints,
         service_labels: ServiceLabels,
+        starting: StartingContainers,
     ) -> None:
         self._site = site
         self._attachments = attachments
@@ -61,19 +64,17 @@ class ContainerFollower:
         self._service_labels = service_labels
         self._engine = DockerEngine.of(site)
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
-        self._applying = LabelReconciler(site, self._engine, networks, endpoints, DnsServers(site))
-        self._stops = BackendDrainer(site)
+        self._starting = starting
+        self._reconciler = attachments.containers
+        self._describer = Describer(site, networks, endpoints)
+        self._dns_servers = DnsServers(site)
+        self._running: dict[str, Container] = {}
+        """The last inspection of each running container or guest."""
+        self._signals: dict[str, set[int]] = {}
+        """The signals that each container has received since its start. An inspection does not show them."""
         self._guests: dict[str, tuple[str, Container]] = {}
         """Labelled containers in the network namespaces of others, each with the id of that owner."""
-        self._applied: dict[str, tuple[LabelledContainer, ...]] = {}
-        """The state last applied for each running container: itself and its guests."""
-        self._services: dict[str, set[str]] = {}
-        """The ids of the services that each container's ports are backends of."""
-        self._without_route: set[str] = set()
-        self._tasks: set[str] = set()
-        """The running containers that belong to a swarm's service."""
-        self._is_listening = False
-        self._problems: dict[str, str] = {}
+        self._failed: set[str] = set()
         self._has_problems = asyncio.Event()
         site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -84,8 +85,7 @@ class ContainerFollower:
             group.create_task(self._listen())
             group.create_task(self._follow_services())
             group.create_task(self._service_labels.run())
-            group.create_task(self._open())
-            group.create_task(self._stops.run())
+            group.create_task(self._retry_failed())
             for queue in self._to_inspect:
                 group.create_task(self._inspect(queue))
 
@@ -96,16 +96,16 @@ class ContainerFollower:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
                         if event is None:
-                            self._is_listening = True
+                            self._starting.has_started = True
                             await self._inspect_all()
                             self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
                         elif event.container is not None:
-                            self._changed(event.container, event)
+                            await self._changed(event.container, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
                         elif event.kind == "service":
-                            await self._service_labels.write()
+                            await self._write_service_labels()
                 log.info("Docker has ended, waiting for it")
             except (*_TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
@@ -113,9 +113,9 @@ class ContainerFollower:
                     self._site.engine.faults.clear(_ENGINE)
                 else:
                     await self._report_silence(error)
-            self._is_listening = False
+            self._starting.has_started = False
             self._networks.settle()
-            self._stops.forget()
+            self._signals.clear()  # Events are missed, so their containers may start again.
 
     async def _report_silence(self, error: Exception) -> None:
         """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
@@ -127,27 +127,51 @@ class ContainerFollower:
             else:
                 faults.clear(_ENGINE)
 
-    def _changed(self, container: str, event: DockerEvent) -> None:
-        self._stops.hear(container, event)
-        self._inspect_later(container)
+    async def _write_service_labels(self) -> None:
+        """A swarm's manager needs the store for this, and its own containers must not wait."""
+        try:
+            await self._service_labels.write()
+        except StoreError:
+            self._service_labels.write_later()
+
+    async def _changed(self, id: str, event: DockerEvent) -> None:
+        if event.action in ("start", "die", "destroy"):
+            self._signals.pop(id, None)
+        elif event.signal is not None:
+            self._signals.setdefault(id, set()).add(event.signal)
+            await self._drain(id)
+        self._inspect_later(id)
+
+    async def _drain(self, id: str) -> None:
+        """Drain a container that has received its stop signal, because its inspection may take too long."""
+        record = self._reconciler.containers.get(self._guests[id][0] if id in self._guests else id)
+        if record and id in self._running and self._readiness(self._running[id]) is Readiness.STOPPING:
+            members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
+            await self._reconciler.put(replace(record, members=tuple(members)))
+
+    def _readiness(self, container: Container) -> Readiness:
+        if not container.state.is_healthy:
+            return Readiness.UNREADY
+        is_stopping = not container.stop_signals.isdisjoint(self._signals.get(container.id, ()))
+        return Readiness.STOPPING if is_stopping else Readiness.READY
 
     def _view_changed(self, dirty: set[Key]) -> None:
-        """Inspect the containers for which a changed service or router may be a problem."""
-        view = self._site.engine.view
-        changed = {key.id for key in dirty if key.kind == "service" and view.get(Service, key.id)}
-        ids = {id for id, services in self._services.items() if services & changed} if changed else set()
-        if any(key.kind == "router" for key in dirty):
-            ids |= self._without_route
-        for id in ids:
-            self._applied.pop(id, None)
-            self._inspect_later(id)
+        """Inspect the containers that have lost a port, or for which a changed router may be a problem."""
+        gone = {key.id for key in dirty if key.kind == "port" and not self._site.own.records.port(key.id)}
+        has_new_routes = any(key.kind == "router" for key in dirty)
+        for id, record in self._reconciler.containers.items() if gone or has_new_routes else ():
+            has_lost_port = any(endpoint.port in gone for endpoint in record.endpoints)
+            if id in self._running and (
+                has_lost_port or (has_new_routes and lacks_default_route(self._running[id]))
+            ):
+                self._inspect_later(id)
 
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when labels of services have changed."""
         async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
             async for each in events:
                 if isinstance(each, Changes):
-                    for id in self._tasks:
+                    for id in [id for id, task in self._running.items() if SERVICE_ID in task.labels]:
                         self._inspect_later(id)
 
     async def _inspect(self, queue: asyncio.Queue[str]) -> None:
@@ -165,14 +189,13 @@ class ContainerFollower:
                 self._inspection_failed(id, error)
 
     def _inspection_failed(self, id: str, error: Exception) -> None:
-        """Report the failure as the container's problem, so that `_open` repeats the inspection."""
-        self._applied.pop(id, None)
+        """Report the failure as the container's problem, so that `_retry_failed` repeats the inspection."""
         problem = (
             f"container {id[:12]} can't be inspected ({' '.join(str(error).split())}), so its names and "
             f"labels are not applied: check that 'docker inspect {id[:12]}' works"
         )
         # Without a connection to Docker, `_listen` reports the outage, and inspects all containers after it.
-        self._note(id, problem if self._is_listening else None)
+        self._note(id, problem if self._starting.has_started else None)
 
     def _inspect_later(self, id: str) -> None:
         """Queue a container for inspection, always by the same task, so that inspections never overlap."""
@@ -183,7 +206,7 @@ class ContainerFollower:
     async def _inspect_all(self) -> None:
         existing = await self._attachments.keys(PREFIX)
         dockers = await self._networks.all()
-        await self._service_labels.write()
+        await self._write_service_labels()
         self._networks.know(await self._engine.networks())
         known = set(self._networks.names.values())
         containers = [await self._engine.container(each.id) for each in await self._engine.containers()]
@@ -218,7 +241,8 @@ class ContainerFollower:
         for container in filter(None, containers):
             await self._note_guest(container.id, container)
         running = {each.id for each in containers if each is not None and each.state.running}
-        for id in running | self._applied.keys() | self._guests.keys():
+        recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
+        for id in running.union(recorded, self._running, self._guests):
             self._inspect_later(id)
 
     # -- one container
@@ -226,45 +250,36 @@ class ContainerFollower:
     async def _follow(self, id: str) -> None:
         """Inspect a container, and apply what has changed. Raises StoreError, and as `DockerEngine`."""
         container = await self._engine.container(id)
-        if await self._note_guest(id, container):
+        before = self._running.pop(id, None)
+        if container is not None and container.state.running:
+            self._running[id] = container
+        if await self._note_guest(id, container) or container is None or not container.state.running:
+            self._reconciler.forget(id)
             self._note(id, None)
             return
-        if container is None or not container.state.running:
-            self._applied.pop(id, None)
-            self._services.pop(id, None)
-            self._without_route.discard(id)
-            self._tasks.discard(id)
-            self._stops.watch(id, None)
-            self._note(id, None)
-            return
-        if SERVICE_ID in container.labels:
-            self._tasks.add(id)
         if (of_service := await self._service_labels.of(container.labels)) is None:
             # A new one is closed meanwhile; one that runs stays as it is.
             reason = "no manager of its swarm could read its service's labels yet"
             self._note(id, f"container {container.title!r} waits: {reason}")
             return
-        owner = LabelledContainer(container, self._stops.readiness(container), of_service)
-        guests = [
-            LabelledContainer(each, self._stops.readiness(each))
-            for of, each in self._guests.values()
-            if of == id
-        ]
-        if self._applied.get(id) == (owner, *guests) and id not in self._problems:
-            return
-        self._applied[id] = (owner, *guests)
-        try:
-            applied = await self._applying.apply(owner, guests)
-        except BaseException:
-            self._applied.pop(id, None)
-            raise
-        self._without_route.discard(id)
-        if applied.lacks_route:
-            self._without_route.add(id)
-        self._services[id] = {service.id for each in applied.backends.values() for service, _ in each}
-        for each in (container, *(guest.container for guest in guests if guest.container.id in self._guests)):
-            self._stops.watch(each.id, each, applied.backends.get(each.id, ()))
-        self._note(id, "; ".join(applied.problems) or None)
+        sharing = [(container, of_service), *((guest, {}) for of, guest in self._guests.values() if of == id)]
+        members = [member_of(each, further, self._readiness(each)) for each, further in sharing]
+        record, found = await self._describer.describe(container, members)
+        problems = [problem_of(members[0], text) for text in found]
+        if not record.endpoints:
+            self._reconciler.forget(id)
+        elif record != self._reconciler.containers.get(id) or container != before:
+            await self._reconciler.put(record)
+        ports = filter(None, (self._site.own.records.port(endpoint.port) for endpoint in record.endpoints))
+        with suppress(NotFound):
+            await self._dns_servers.follow(container.title, container.dns, list(ports))
+        if not problems and await self._describer.is_outside(container):
+            for member, (each, further) in zip(members, sharing, strict=True):
+                if ours := [name for name in (*each.labels, *further) if name in labels.ALL]:
+                    problems.append(
+                        problem_of(member, f"is in no network of Plait's, so label {ours[0]} has no effect")
+                    )
+        self._note(id, "; ".join(problems) or None)
 
     async def _note_guest(self, id: str, container: Container | None) -> bool:
         """Return whether a container is a guest; if it has or had labels, have its owner inspected."""
@@ -282,31 +297,27 @@ class ContainerFollower:
                 return True
         if before is not None:
             self._guests.pop(id, None)
-            self._stops.watch(id, None)
             self._inspect_later(before[0])
         return is_guest
 
     def _note(self, container: str, problem: str | None) -> None:
         """Show in the host's status what a container asks for and does not have; None: it has all."""
-        if self._problems.get(container) == problem:
-            return
+        self._reconciler.report(container, "Docker", [problem] if problem else [])
         if problem is None:
-            del self._problems[container]
+            self._failed.discard(container)
         else:
-            log.warning("container has a problem", reason=problem)
-            self._problems[container] = problem
+            self._failed.add(container)
             self._has_problems.set()
-        self._site.engine.components.set(_COMPONENT, "; ".join(self._problems.values()) or "ok")
 
-    async def _open(self) -> None:
-        """For ever: inspect containers with problems again, because no event reports a group made later."""
+    async def _retry_failed(self) -> None:
+        """For ever: inspect containers with problems again, because no event may report their end."""
         retry = Retry()
         while True:
             await self._has_problems.wait()
             await retry.pause()
-            for id in self._problems:
+            for id in self._failed:
                 self._inspect_later(id)
-            if not self._problems:
+            if not self._failed:
                 self._has_problems.clear()
                 retry.succeeded()
 

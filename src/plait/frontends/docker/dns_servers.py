@@ -47,7 +47,7 @@ class DnsServers:
         reason = _loopback_server(settings, ports) or self._ndots(settings)
         for port in ports:
             if port.other_names is not wanted:
-                await self._site.intent(port.project).ports.set(port.id, other_names=wanted)
+                await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
             if reason and self._site.config.dns:
                 self._problems[port.id] = f"container {container!r} {NO_REMOTE_NAMES}, {reason}"
             else:

@@ -11,13 +11,16 @@ restarted. From `Join` on it is Docker's to remove. Before, and without a link, 
 given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
 address may be another container's by then.
 
-Docker requests an address before it names the endpoint. The plugin creates the port at once, because a
-reserved address would be a second kind of claim that can go stale. For the same reason, a restarted
-container's former address is only a preference in the agent's memory.
+Docker requests an address before it names the endpoint or its container. The plugin creates the port at once,
+so that the link and the address are removed together. A restarted container's former address is a preference
+in the agent's memory.
 """
 
+from collections import deque
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
 from ipaddress import ip_network
 
 from plait.agent.frontend import Site
@@ -27,7 +30,7 @@ from plait.frontends.docker.protocol import Interface
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
 from plait.frontends.publishing import leads_out
-from plait.intent import IntentError, NotFound, PortSpec, Taken
+from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import addresses, checks
@@ -36,14 +39,36 @@ from plait.model.entities import FixedAddress, OtherNames, Port
 from plait.model.host_address import any_resolver
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.net.links import Route
+from plait.net.links import LinkUnusable, Route
 from plait.store import keys
-from plait.store.api import Compare
+from plait.store.api import StoreError
 
 PREFIX = "docker/"
 """Prefix of the names of all of Docker's attachments."""
 _NAMED = "docker-"
 """Begins the name of a port until its container's name is known."""
+
+
+class _State(Enum):
+    BEGINNING = auto()
+    """Its port is being created."""
+    ADDRESSED = auto()
+    """It has a port, and Docker has not named the endpoint yet."""
+    CREATED = auto()
+    JOINED = auto()
+    INHERITED = auto()
+    """An earlier agent has created it, so the groups in its options are not known."""
+
+
+@dataclass(slots=True)
+class _Endpoint:
+    """An attachment. `preferred`: its container's former addresses. `groups`: the ids in its options."""
+
+    key: str
+    state: _State
+    port: str = ""
+    preferred: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
 
 
 class DockerEndpoints:
@@ -56,26 +81,26 @@ class DockerEndpoints:
         self._attachments = attachments
         self._networks = networks
         self._starting = starting
-        self._keys: dict[str, str] = {}
-        self._beginning: set[str] = set()
-        self._begun: dict[str, Port] = {}
-        self._preferred: dict[str, tuple[str, ...]] = {}
-        """The former addresses of the containers of begun attachments."""
-        self._groups: dict[str, tuple[str, ...]] = {}
-        self._addresses: dict[str, frozenset[tuple[str, str]]] = {}
+        self._own = site.own
+        self._by_key: dict[str, _Endpoint] = {}
+        self._by_id: dict[str, _Endpoint] = {}
+        self._deleted: deque[str] = deque(maxlen=256)
+        """The last endpoints that Docker has deleted. An inspection from a moment ago may still list them."""
         self._to_release: set[tuple[str, str]] = set()
         """Addresses (network, address) of deleted endpoints, which Docker has yet to give back."""
 
     async def remember(self) -> None:
         """Read the endpoints' ids from the links that an earlier agent left. Raises OSError."""
         marks = await self._attachments.keys(PREFIX)
-        self._keys |= {id: key for key, id in marks.items() if id}
+        for key, id in marks.items():
+            if id:
+                self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
 
     async def check_mtu(self, network: str) -> None:
         """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
         docker = await self._networks.get(network)
         if any(":" in pool.prefix for pool in docker.pools):
-            found = await self._site.intent(docker.project).networks.get(docker.network)
+            found = await self._site.nearest(docker.project, docker.network).networks.get(docker.network)
             refuse_small_mtu(self._site.engine.view, found)
 
     async def reserve(self, pool: str, address: str, mac: str) -> str:
@@ -90,16 +115,19 @@ class DockerEndpoints:
         key = key_of(docker.network, mac)
         port = await self._existing_port(key)
         if port is None:
-            self._preferred[key] = await self._former_addresses(docker)
             subnets = (of.subnet,) if asked is None else ()
             port = await self._begin(docker, mac, (asked,) if asked else (), subnets)
         elif self._has_endpoint(key, port):
             raise _twice(mac)
         if (fixed := _find(port, of, asked)) is None:
-            more = self._site.intent(docker.project).secondary_addresses
-            subnet, preferred = of.subnet if asked is None else None, self._preferred.get(key, ())
-            port = await more.add(port.id, address=asked, subnet=subnet, preferred=preferred)
-            self._begun[key] = port
+            preferred = self._by_key[key].preferred if key in self._by_key else ()
+            more = PortSpec(
+                network=port.network,
+                addresses=(asked,) if asked else (),
+                subnets=() if asked else (of.subnet,),
+                preferred=preferred,
+            )
+            port = await self._own.add_address(port, more)
             fixed = _find(port, of, asked)
         assert fixed is not None
         return f"{fixed.address}/{checks.prefix(of.prefix).prefixlen}"
@@ -112,12 +140,10 @@ class DockerEndpoints:
             if (docker.network, address) in self._to_release:
                 self._to_release.remove((docker.network, address))
                 return
-            claim = keys.address(of.subnet, address)
-            owner = (await self._site.store.get([claim])).items.get(claim)
-            if owner is not None:
-                port = await self._site.intent(docker.project).ports.get(owner.value.decode())
+            owner = self._own.records.items.get(keys.address(of.subnet, address))
+            if owner is not None and (port := self._own.records.port(owner.value.decode())) is not None:
                 has_link = port.device is not None and await self._site.links.exists(port.device)
-                if port.host == self._site.config.host and not (_has_joined(port) and has_link):
+                if not (_has_joined(port) and has_link):
                     await self.detach(key_of(port.network, port.mac))
 
     async def create(
@@ -129,8 +155,11 @@ class DockerEndpoints:
         Where addresses are another IPAM driver's, it is plugged in now. Raises as `reserve`.
         """
         docker = await self._networks.get(network)
-        intent = self._site.intent(docker.project)
-        filtering = tuple([(await intent.groups.get(each)).id for each in groups])
+
+        async def group_ids(intent: Intent) -> tuple[str, ...]:
+            return tuple([(await intent.groups.get(name)).id for name in groups])
+
+        filtering = await self._own.locally(docker.project, group_ids)
         mac = checks.mac(wanted.mac_address) if wanted.mac_address else addresses.mac_of(endpoint)
         key, id = key_of(docker.network, mac), _short(endpoint)
         asked = tuple(
@@ -146,10 +175,12 @@ class DockerEndpoints:
                 "'docker network rm' the network, and create it again",
             )
         if not is_known:
-            await self._attachments.mark(key, id)
-        self._keys[id] = key
-        self._groups[id] = filtering
-        self._addresses[id] = frozenset((docker.network, each) for each in port.ips)
+            try:
+                await self._attachments.mark(key, id)
+            except LinkUnusable as error:
+                raise LinkUnusable(self._own.lost.get(port.id, str(error))) from None
+        if not _has_joined(port):
+            self._by_id[id] = self._by_key[key] = _Endpoint(key, _State.CREATED, port.id, groups=filtering)
         chosen = {} if asked else await self._chosen(docker, port)
         return Interface(
             mac_address="" if wanted.mac_address else mac,
@@ -157,30 +188,24 @@ class DockerEndpoints:
             address_v6=chosen.get(6, ""),
         )
 
-    async def join(
-        self, endpoint: str, namespace: str | None, groups: tuple[str, ...], *, only_if: Compare | None = None
-    ) -> Attached:
+    async def join(self, endpoint: str, namespace: str | None, groups: tuple[str, ...]) -> Attached:
         """The endpoint as soon as it is up; `namespace` is its container's, `groups` (ids) filter it, too.
 
-        Raises NotFound, IntentError (NotUp; Unmet for `only_if`), StoreError.
+        Raises NotFound, IntentError (NotUp), StoreError.
         """
-        key, id = self._key_of(endpoint), _short(endpoint)
-        port = None if key is None else await self._existing_port(key)
-        # An agent that was restarted since `create` does not know the groups that are to filter it.
-        if key is None or port is None or not (_has_joined(port) or id in self._groups):
-            raise NotFound(f"endpoint {id!r} is not known here", "start its container again")
-        groups = (*self._groups.get(id, ()), *groups)
-        try:
-            if not _has_joined(port):
-                # It comes up while the container's name and DNS servers become known.
-                settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
-                if groups:
-                    settings["groups"] = (*named_groups(port), *groups)
-                port = await self._site.intent(port.project).ports.set(port.id, only_if, **settings)
-            return await self._attachments.finish(key, port)
-        finally:
-            self._begun.pop(key, None)
-            self._preferred.pop(key, None)
+        id, port = _short(endpoint), await self.port(endpoint)
+        known = self._by_id.get(id)
+        if known is None or port is None or (known.state is _State.INHERITED and not _has_joined(port)):
+            reason = self._own.lost.get(known.port if known else "", f"endpoint {id!r} is not known here")
+            raise NotFound(reason, "start its container again")
+        if not _has_joined(port):
+            # It comes up while the container's name and DNS servers become known.
+            settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
+            if known.groups or groups:
+                settings["groups"] = (*named_groups(port), *known.groups, *groups)
+            port = await self._own.intent(port.project).ports.set(port.id, **settings)
+        known.state = _State.JOINED
+        return await self._attachments.finish(known.key, port)
 
     async def routes_inside(self, attached: Attached, networks: AbstractSet[str | None]) -> list[Route]:
         """Return routes to all that a network without egress reaches, instead of its default routes.
@@ -220,20 +245,29 @@ class DockerEndpoints:
 
     def groups_of(self, endpoint: str) -> tuple[str, ...]:
         """Return the ids of the groups that an endpoint's options name, if this agent has created it."""
-        return self._groups.get(_short(endpoint), ())
+        known = self._by_id.get(_short(endpoint))
+        return () if known is None else known.groups
+
+    def loss_of(self, endpoint: str, *, is_ours: bool) -> str | None:
+        """Return why an endpoint has no port; None if Docker has deleted it, or another driver has it."""
+        known = self._by_id.get(_short(endpoint))
+        if _short(endpoint) in self._deleted or (known is None and not is_ours):
+            return None
+        return self._own.lost.get(known.port if known else "", "it was deleted")
 
     async def remove(self, endpoint: str) -> None:
         """Remove an endpoint; a missing one is no error."""
+        self._deleted.append(_short(endpoint))
         if (key := self._key_of(endpoint)) is not None:
-            self._to_release |= self._addresses.pop(_short(endpoint), frozenset())
+            with suppress(StoreError):
+                if (port := await self._attachments.port(key)) is not None:
+                    self._to_release |= {(port.network, address) for address in port.ips}
             await self.detach(key)
-            self._keys.pop(_short(endpoint), None)
-            self._groups.pop(_short(endpoint), None)
 
     async def detach(self, key: str) -> None:
         """Remove the attachment with that name."""
-        self._begun.pop(key, None)
-        self._preferred.pop(key, None)
+        self._by_key.pop(key, None)
+        self._by_id = {id: known for id, known in self._by_id.items() if known.key != key}
         await self._attachments.detach(key)
 
     def interface(self, attached: Attached) -> str:
@@ -241,11 +275,9 @@ class DockerEndpoints:
         return _interface(attached.device)
 
     async def _existing_port(self, key: str) -> Port | None:
-        """Return the port that was begun a moment ago, or else the one that the store has."""
-        if key in self._begun:
-            return self._begun[key]
-        found = await self._attachments.get(key)
-        return None if found is None else found.port
+        """Return the port of an attachment that has its link."""
+        has_link = await self._site.links.exists(self._attachments.device_of(key))
+        return await self._attachments.port(key) if has_link else None
 
     async def _former_addresses(self, docker: DockerNetwork) -> tuple[str, ...]:
         """Return the addresses that the starting container had in a network before.
@@ -266,54 +298,51 @@ class DockerEndpoints:
         self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]
     ) -> Port:
         key = key_of(docker.network, mac)
-        if key in self._beginning:
+        if key in self._by_key and self._by_key[key].state is _State.BEGINNING:
             raise _twice(mac)
-        wanted = AttachmentSpec(
-            port=PortSpec(
+        new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
+        try:
+            new.preferred = await self._former_addresses(docker)
+            spec = PortSpec(
                 network=docker.network,
                 mac=mac,
                 addresses=asked or None,
                 subnets=subnets,
                 groups=docker.groups,
-                preferred=self._preferred.get(key, ()),
-            ),
-            project=docker.project,
-            link=Veth(interface=_interface(self._attachments.device_of(key))),
-        )
-        self._beginning.add(key)
-        try:
-            self._begun[key] = await self._attachments.begin(key, wanted)
-        except NotFound:
-            # The network itself may have been deleted.
-            await self._networks.recheck(docker.id)
+                preferred=new.preferred,
+            )
+            link = Veth(interface=_interface(self._attachments.device_of(key)))
+            wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
+            port = await self._attachments.begin(key, wanted)
+        except BaseException as error:
+            self._by_key.pop(key, None)
+            if isinstance(error, NotFound):
+                await self._networks.get(docker.id)  # The network itself may have been deleted.
             raise
-        finally:
-            self._beginning.discard(key)
-            if key not in self._begun:
-                self._preferred.pop(key, None)
-        return self._begun[key]
+        new.state, new.port = _State.ADDRESSED, port.id
+        return port
 
     async def _chosen(self, docker: DockerNetwork, port: Port) -> dict[int, str]:
         """A port's addresses by their families, with prefix length."""
         found = {}
         for fixed in reversed(port.addresses):
-            subnet = await self._site.intent(docker.project).subnets.get(fixed.subnet)
+            subnet = await self._own.intent(docker.project).subnets.get(fixed.subnet)
             found[subnet.version] = f"{fixed.address}/{checks.prefix(subnet.prefix).prefixlen}"
         return found
 
     def _has_endpoint(self, key: str, port: Port) -> bool:
         """Whether Docker knows an endpoint at this attachment."""
-        return _has_joined(port) or key in self._keys.values()
+        return _has_joined(port) or (key in self._by_key and self._by_key[key].state is not _State.ADDRESSED)
 
     def _key_of(self, endpoint: str) -> str | None:
         """Return the endpoint's attachment."""
         id = _short(endpoint)
-        if id not in self._keys:
+        if id not in self._by_id:
             # Earlier versions kept the id as the port's host name.
             for port in self._site.engine.view.all(Port):
                 if port.hostname == _NAMED + id:
-                    self._keys[id] = key_of(port.network, port.mac)
-        return self._keys.get(id)
+                    self._by_id[id] = _Endpoint(key_of(port.network, port.mac), _State.INHERITED)
+        return self._by_id[id].key if id in self._by_id else None
 
 
 def key_of(network: str, mac: str) -> str:

@@ -141,7 +141,7 @@ class Container(_EngineObject, frozen=True, kw_only=True):
     @property
     def restarts(self) -> bool:
         """Whether Docker is to start it by itself."""
-        return self.host_config.restart_policy.name in ("always", "unless-stopped")
+        return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
 
     @property
     def publishes(self) -> bool:

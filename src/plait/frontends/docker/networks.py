@@ -27,6 +27,7 @@ from collections.abc import Set as AbstractSet
 import msgspec
 
 from plait.agent.frontend import Site
+from plait.agent.replica.records import NeedsStore
 from plait.frontends.docker.engine import ListedNetwork
 from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
 from plait.frontends.engines import options
@@ -42,14 +43,15 @@ from plait.frontends.engines.provisioning import (
     retract,
 )
 from plait.frontends.publishing import leads_out
-from plait.intent import NotFound
-from plait.intent.cluster.docker import docker_networks, remove_docker, write_docker
+from plait.intent import Intent, NotFound
+from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork, DockerPool
-from plait.model.entities import Subnet
+from plait.model.entities import Network, Subnet
 from plait.store import keys
+from plait.store.api import StoreUnavailable
 
 OF_SWARM = "swarm:"
 """Prefix of the ids of pools that a swarm's managers requested."""
@@ -127,7 +129,9 @@ class DockerNetworks:
         self._chance = random.Random()
         self._young: set[str] = set()
         self._proposed = ProposedPrefixes()
-        self._seen: dict[str, DockerNetwork] = {}
+        self._own = site.own
+        self._own.replica.is_needed = True
+        self._own.writer.tidy = self._tidy
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -143,37 +147,27 @@ class DockerNetworks:
         self.ignored_labels = {id: label for id, label in labelled if not options.may_filter(label)}
 
     async def get(self, id: str) -> DockerNetwork:
-        """As it was last seen: it never becomes another one. Raises NotFound, StoreError."""
-        if (found := self._seen.get(id) or await self.find(id)) is None:
+        """Raises NotFound, StoreError."""
+        if (found := await self.find(id)) is None:
             raise NotFound(
                 f"Docker network {id[:12]!r} stands for no network of Plait's",
                 "'docker network rm' it, and create it again",
             )
         return found
 
-    async def recheck(self, id: str) -> None:
-        """Raises NotFound if it stands for nothing any more, StoreError."""
-        await self.find(id)
-        await self.get(id)
-
     async def find(self, id: str) -> DockerNetwork | None:
         """None: this host has no such Docker network. Raises StoreError."""
-        key = keys.docker(self._host, id)
-        item = (await self._site.store.get([key])).items.get(key)
-        if item is None:
-            self._seen.pop(id, None)
-            return None
-        self._seen[id] = decode(DockerNetwork, item.value)
-        return self._seen[id]
+        await self._own.loaded()
+        return self._own.records.find(DockerNetwork, keys.docker(self._host, id))
 
     async def all(self) -> list[DockerNetwork]:
         """Raises StoreError."""
-        self._seen = {each.id: each for each in await docker_networks(self._site.store, self._host)}
-        return list(self._seen.values())
+        await self._own.loaded()
+        return await docker_networks(self._own.records, self._host)
 
     async def with_pool(self, id: str) -> tuple[DockerNetwork, DockerPool]:
         """The Docker network that has the pool, as `get`. Raises NotFound, StoreError."""
-        found = _with_pool(id, self._seen.values()) or _with_pool(id, await self.all())
+        found = _with_pool(id, await self.all())
         if found is not None:
             return found
         raise NotFound(
@@ -219,7 +213,21 @@ class DockerNetworks:
         for pool in request.pools:
             _refuse(pool)
         requested = options.read(request.driver_options)
-        intent = self._site.intent(requested.project)
+        try:
+            if not await self._own.stored() and self._own.replica.outage:
+                raise StoreUnavailable(self._own.replica.outage)
+            await self._provide(self._site.intent(requested.project), request, requested)
+            await self._own.refresh()
+        except StoreUnavailable as error:
+            try:
+                await self._provide(self._own.intent(requested.project), request, requested)
+            except NeedsStore:
+                raise StoreUnavailable(f"a new or changed network needs the store, but {error}") from None
+        await self._own.stored()
+        await self._own.sync()
+
+    async def _provide(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
+        """In the replica this succeeds only for a network that is as requested already."""
         pooled = [str(checks.prefix(each.pool)) for each in request.pools]
 
         async def note(provided: ProvisionedNetwork) -> None:
@@ -231,7 +239,7 @@ class DockerNetworks:
                 network=provided.network.id,
                 project=requested.project,
                 pools=tuple(DockerPool(id_of(prefix, taken), at.id, at.prefix) for prefix, at in of),
-                groups=provided.groups,
+                groups=provided.groups or self._former_groups(intent, provided.network.id),
                 external=provided.external,
                 is_internal=request.is_internal,
                 is_made=provided.is_new,
@@ -239,7 +247,7 @@ class DockerNetworks:
                 listen=requested.listen,
             )
             self._young.add(docker.id)
-            await write_docker(self._site.store, docker)
+            await write_docker(intent.store, docker)
 
         await provide(
             intent,
@@ -255,23 +263,40 @@ class DockerNetworks:
         for prefix in pooled:
             self._proposed.discard(prefix)
 
+    def _former_groups(self, intent: Intent, network: str) -> tuple[str, ...]:
+        """Return the groups of a network's containers that only the store could confirm. Raises NeedsStore.
+
+        Another host's Docker network may name them, so the replica needs a former one of this host.
+        """
+        if intent.store is not self._own.records:
+            return ()
+        stored = self._own.records.stored.get(keys.docker.prefix(self._host), {}).values()
+        former = [docker for value in stored if (docker := decode(DockerNetwork, value)).network == network]
+        if not former:
+            raise NeedsStore("the network is new on this host")
+        return tuple(sorted({group for docker in former for group in docker.groups}))
+
     async def keep_in(self, docker: DockerNetwork) -> None:
         """Mark the network of an internal Docker network as internal, which earlier agents did not do.
 
         Raises IntentError, StoreError.
         """
-        if docker.is_internal:
+        network = self._own.records.find(Network, keys.network(docker.network))
+        if docker.is_internal and network is not None and not self._own.replica.outage:
             intent = self._site.intent(docker.project)
-            await keep_in(intent, await intent.networks.get(docker.network))
+            await keep_in(intent, network)
 
     async def remove(self, id: str) -> None:
         """Remove a Docker network; a network made for Docker alone is removed with its last Docker network.
 
         Raises StoreError.
         """
-        self._seen.pop(id, None)
-        docker = await remove_docker(self._site.store, self._host, id)
-        if docker is not None and docker.is_made:
+        if await self.find(id) is not None:
+            self._own.records.change({keys.docker(self._host, id): None})
+            await self._own.stored()
+
+    async def _tidy(self, docker: DockerNetwork) -> None:
+        if docker.is_made:
             await retract(self._site.intent(docker.project), docker)
             await give_up(self._site.intent(docker.project), docker.network)
 
@@ -302,7 +327,8 @@ class DockerNetworks:
         if requested.network is None:
             return None
         try:
-            found = await self._site.intent(requested.project).subnets.list(requested.network)
+            source = self._own if self._own.replica.outage else self._site
+            found = await source.intent(requested.project).subnets.list(requested.network)
         except NotFound:
             return None
         return next((each for each in found if each.version == version), None)

@@ -6,7 +6,8 @@ Rule 3: a refusal is one line for people, in the field where Docker looks for it
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -18,7 +19,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.part import Part
-from plait.frontends.attachments import Attached, Attachments
+from plait.frontends.attachments import Attachments
 from plait.frontends.docker import swarm
 from plait.frontends.docker.containers import ContainerFollower
 from plait.frontends.docker.endpoints import DockerEndpoints
@@ -43,29 +44,28 @@ from plait.frontends.docker.protocol import (
     refusal,
 )
 from plait.frontends.docker.published import publish, refuse_taken, unpublish
+from plait.frontends.docker.refused import PROMISE, RefusedContainers
 from plait.frontends.docker.service_labels import ServiceLabels
 from plait.frontends.docker.starting import (
-    PROMISE,
-    ContainerRestarter,
     StartingContainers,
-    as_label,
-    first_groups,
     other_networks,
 )
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_s
 from plait.frontends.engines import labels, options
-from plait.frontends.engines.serving import wait_for_store
+from plait.frontends.engines.containers import common_groups, read_member
+from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import serving
 from plait.frontends.publishing import is_routed_out, leads_out
 from plait.intent import IntentError
-from plait.intent.errors import Unmet
-from plait.intent.policy.workloads import GroupsByWorkload, groups_by_workload, names_none
+from plait.intent.closing import closed_group
 from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
+from plait.retry import Retry
+from plait.store import keys
 from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
@@ -95,16 +95,18 @@ class DockerPlugin(Part):
         self._site = site
         self._engine = DockerEngine.of(site)
         self._starting = StartingContainers(self._engine)
-        self._naming_projects: set[str] = set()
-        """The projects in which a group named containers at the last start."""
+        self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
-        self.restarts = ContainerRestarter(site, self._engine)
+        self._refused = RefusedContainers(site, self._engine, self._reconciler)
+        self._reconciler.tasks = swarm.SwarmServices(site, self._engine, self.networks)
         self._containers = ContainerFollower(
-            site, attachments, self.networks, self.endpoints, self.service_labels
+            site, attachments, self.networks, self.endpoints, self.service_labels, self._starting
         )
+        self._groups_changed = asyncio.Event()
+        site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
             "/NetworkDriver.CreateNetwork": (NetworkRequest, self._create_network),
@@ -134,7 +136,25 @@ class DockerPlugin(Part):
         """Follow containers, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._containers.run())
-            group.create_task(self.restarts.run())
+            group.create_task(self._refused.run())
+            group.create_task(self._keep_closed_groups())
+
+    async def _keep_closed_groups(self) -> None:
+        """Create the group that closes ports in each project with groups, before the store may be lost."""
+        own, changed = self._site.own, self._groups_changed
+        await own.replica.ready.wait()
+        async for retry in Retry():
+            changed.clear()
+            with suppress(StoreError, IntentError):
+                for docker in await self.networks.all():
+                    if self._reconciler.facts(docker.project, docker.network).groups:
+                        await own.ensure(docker.project, closed_group)
+                retry.succeeded()
+                await changed.wait()
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        if any(key.startswith((keys.GROUPS, keys.DOCKER)) for key in changed):
+            self._groups_changed.set()
 
     async def answer_swarm(self, path: str, body: bytes) -> HttpResponse:
         """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
@@ -151,13 +171,12 @@ class DockerPlugin(Part):
             if path not in self._calls:
                 raise Invalid(f"call {path!r} is unknown: is this version of Docker newer than Plait?")
             kind, call = self._calls[path]
-            answering = partial(call, decode(kind, path, body))
-            reply = await (wait_for_store(answering) if path in _OF_STARTS else answering())
+            reply = await call(decode(kind, path, body))
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
             reason = str(error)
-            if isinstance(error, StoreError) and path in _OF_STARTS:
-                reason = f"{reason}; {PROMISE}"
-                self.restarts.refused()
+            if path in _OF_STARTS:
+                reason += f"; {PROMISE}" if isinstance(error, StoreError) else ""
+                self._refused.note(reason)
             log.info("refused", call=path[1:], reason=reason)
             reply = refusal(path, reason)
         except Exception:
@@ -241,7 +260,11 @@ class DockerPlugin(Part):
 
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
-        attached, starting = await self._join_filtered(docker, request)
+        facts = self._reconciler.facts(docker.project, docker.network)
+        starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names, facts)
+        if (groups := await self._first_groups(docker, starting)) is None:
+            groups = {await self._site.own.ensure(docker.project, closed_group)}
+        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
         gateways, routes = attached.config.gateways, attached.config.end.routes
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
@@ -267,41 +290,33 @@ class DockerPlugin(Part):
             "DisableGatewayService": True,
         }
 
-    async def _join_filtered(
-        self, docker: DockerNetwork, request: EndpointRequest
-    ) -> tuple[Attached, list[ListedContainer] | None]:
-        """Return an endpoint that is up with its first groups, and the candidates for its container.
-
-        In most projects no group names containers. The port's commit compares that, which saves a read.
-        """
-        project, sandbox = docker.project, request.sandbox_key
-        is_named = project in self._naming_projects
-        naming = await groups_by_workload(self._site.store, project) if is_named else {}
-        if not naming:
-            self._naming_projects.discard(project)
-        starting = await self._starting.candidates(docker.id, sandbox, self.networks.names, naming)
-        groups = await self._first_groups(docker, starting, naming)
-        only_if = None if is_named else names_none(project)
-        try:
-            attached = await self.endpoints.join(
-                request.endpoint_id, sandbox or None, groups, only_if=only_if
-            )
-        except Unmet:
-            self._naming_projects.add(project)
-            return await self._join_filtered(docker, request)
-        return attached, starting
-
     async def _first_groups(
-        self, docker: DockerNetwork, starting: list[ListedContainer] | None, naming: GroupsByWorkload
-    ) -> tuple[str, ...]:
-        is_unclear = docker.id in self.networks.mislabelled or (starting is None and bool(naming))
-        asked = []
-        for each in starting or ():
-            of_service = await self.service_labels.of(each.labels or {})
-            is_unclear = is_unclear or of_service is None
-            asked.append((each.labels or {}, of_service or {}, as_label(each, naming)))
-        known = None if starting is None else asked
-        return await first_groups(self._site, docker.project, known, is_unclear=is_unclear)
+        self, docker: DockerNetwork, starting: list[ListedContainer] | None
+    ) -> set[str] | None:
+        """Return the groups (ids) of an endpoint until its container is inspected; None: it is closed.
+
+        While Docker itself starts, it starts only containers that have run before. If one of them had a
+        filter, the project has a group.
+        """
+        own, facts = self._site.own, partial(self._reconciler.facts, docker.project, docker.network)
+        if docker.id in self.networks.mislabelled:
+            return None
+        if starting is None:
+            return None if self._starting.has_started or facts().groups else set()
+        candidates = []
+        for listed in starting:
+            if (of_service := await self.service_labels.of(listed.labels or {})) is None:
+                return None
+            member = read_member(listed.title, listed.labels or {}, of_service)
+            candidates.append((member, labels.workload_of(listed.labels or {}, listed.title)))
+        if (
+            len(domains := {member.settings.domains for member, _ in candidates}) == 1
+            and not own.replica.outage
+        ):
+            with suppress(IntentError, Invalid, StoreError):
+                await own.ensure(docker.project, partial(groups_for, destinations=domains.pop()))
+        await own.loaded()
+        return common_groups(candidates, facts())
 
     async def _may_be_way_out(self, docker: DockerNetwork, *, publishes: bool) -> bool:
         """Whether a container may leave by this network. A physical gateway publishes no ports."""

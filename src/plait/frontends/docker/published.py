@@ -20,7 +20,6 @@ from plait.model.entities import Port
 from plait.model.external import FIRST_SHARED_PORT, Publication
 from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
-from plait.model.view.indexes import number_outside
 from plait.store import keys
 
 _PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}
@@ -47,8 +46,8 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
 
 async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
     """Unpublish the ports. Raises StoreError."""
-    published = (await uses_of(site.store, port.id)).publications
-    await site.intent(docker.project).published.unpublish_all([each.id for each in published])
+    published = (await uses_of(site.own.records, port.id)).publications
+    await site.own.intent(docker.project).published.unpublish_all([each.id for each in published])
 
 
 async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
@@ -61,26 +60,26 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
     if not wanted or docker.is_internal:
         return
-    external = docker.external or await external_of(site, docker.network)
+    external = docker.external or await external_of(site, docker.project, docker.network)
     if external is None:
         return
     for number in wanted:
         await _refuse_published(site, docker, external, number)
-    uplink = await find_host_uplink(site.store)
+    uplink = await find_host_uplink(site.own.records)
     if site.host_uplink is not None and uplink is not None and uplink.id == external:
         await site.host_uplink.refuse_taken([at for number in wanted for at in number.listeners])
 
 
 async def _refuse_published(site: Site, docker: DockerNetwork, external: str, number: PortNumber) -> None:
     """Raises Taken if a port is forwarded to another container of the network, or to a service."""
-    known = site.engine.view.members(*number_outside(external, number.protocol, number.number))
-    for each in [each for each in known.values() if isinstance(each, Publication)]:
+    records = site.own.records
+    claims = records.values(keys.published_prefix(external, number.protocol, number.number)).values()
+    for each in filter(None, (records.find(Publication, keys.publication(id.decode())) for id in claims)):
         is_here = each.floating is None and each.host in (None, site.config.host)
         is_others = each.port_network in (None, docker.network)
         overlaps = any(one.overlaps(other) for one in each.listeners for other in number.listeners)
-        # The view may still have the port of this container's last run: the store decides.
-        if is_here and is_others and overlaps and (await site.store.get([keys.publication(each.id)])).items:
-            holder = await describe_port(site.store, (each.port or each.service or "").encode())
+        if is_here and is_others and overlaps:
+            holder = await describe_port(site.own.records, (each.port or each.service or "").encode())
             raise Taken(
                 f"port {number.number}/{number.protocol} is published at this host already, for {holder}",
                 "choose another number, or stop that container",

@@ -55,6 +55,9 @@ class ServiceLabels:
                         break
             self._is_late.clear()
 
+    def write_later(self) -> None:
+        self._is_late.set()
+
     async def write_for_task(self) -> None:
         """Write the labels that a new task may have, or that they are unknown. Raises StoreError."""
         if not await self.write():

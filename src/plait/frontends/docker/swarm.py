@@ -19,15 +19,17 @@ Docker reports a task's service only after the start, and without an event, so t
 import random
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.docker import networks
-from plait.frontends.docker.engine import Container
+from plait.frontends.docker.engine import Container, DockerEngine
 from plait.frontends.docker.networks import OF_SWARM, GivenPool
 from plait.frontends.docker.protocol import NetworkRequest, PoolRequest
 from plait.frontends.engines import options, serving
+from plait.frontends.engines.containers import ContainerEndpoint, Member
 from plait.frontends.engines.labels import SWARM_SERVICE, ContainerSettings
 from plait.frontends.engines.provisioning import propose_prefix
 from plait.intent import Full, Intent, IntentError, NotFound, Taken
@@ -38,13 +40,15 @@ from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port, Subnet
-from plait.model.services import Service
+from plait.model.services import Readiness, Service
 from plait.net.host_links import HostLinks
+from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, Item, KeyAt, Put, Store
 
 SERVICE = SWARM_SERVICE
 """The label of a task's container that names its service."""
+_ADDRESS_REQUESTS = 7
 
 
 def is_swarm_s(pool: str) -> bool:
@@ -183,9 +187,44 @@ def _subnet(pool: str) -> Subnet:
     return Subnet(id="swarm", name="swarm", network="swarm", prefix=prefix, gateway=gateway)
 
 
-def settings_of(task: Container) -> ContainerSettings:
-    """Return what a task declares at its virtual address: the ports that its image exposes."""
-    return ContainerSettings(ports=tuple(map(parse_port, sorted(task.config.exposed_ports or ()))))
+def settings_of(task: Container) -> ContainerSettings | None:
+    """Return a task's service with the ports that its image exposes; None if the container is no task."""
+    if SERVICE not in task.labels:
+        return None
+    ports = tuple(map(parse_port, sorted(task.config.exposed_ports or ())))
+    return ContainerSettings(service=task.labels[SERVICE], ports=ports)
+
+
+@dataclass(frozen=True, slots=True)
+class SwarmServices:
+    """See `TaskServices`."""
+
+    site: Site
+    engine: DockerEngine
+    networks: networks.DockerNetworks
+
+    async def labelled(self, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings) -> Service:
+        return await service_for(self.site, await self.networks.get(endpoint.engine_network), port, settings)
+
+    async def virtual(self, endpoint: ContainerEndpoint, port: Port, task: Member) -> Service | None:
+        docker, settings = await self.networks.get(endpoint.engine_network), task.swarm_service
+        assert settings is not None
+        service = await find(self.site, port, name := settings.service or "")
+        may_create = service is None and task.readiness is Readiness.READY
+        if may_create and (address := await self._virtual_address(docker.id, name)):
+            service = await create(self.site, docker, settings, address)
+        if service is None or not settings.ports:
+            return None
+        await note_service(self.site, docker, service)
+        return service
+
+    async def _virtual_address(self, network: str, service: str) -> str | None:
+        retry = Retry(max, first_s=0.05, last_s=3.2)
+        for _ in range(_ADDRESS_REQUESTS):
+            if (address := await self.engine.virtual_address(network, service)) is not None:
+                return address
+            await retry.pause()
+        return None
 
 
 async def find(site: Site, port: Port, name: str) -> Service | None:
@@ -197,12 +236,12 @@ async def find(site: Site, port: Port, name: str) -> Service | None:
     return await serving.find(intent, called(name, (await intent.networks.get(port.network)).name))
 
 
-async def create(site: Site, docker: DockerNetwork, task: Container, address: str) -> Service:
+async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings, address: str) -> Service:
     """Create the service at a task's virtual address, unless another task was faster.
 
     It is found by its name in Docker. Raises IntentError, Invalid, StoreError.
     """
-    name, ports = task.labels[SERVICE], settings_of(task).ports
+    name, ports = settings.service or "", settings.ports
     if not ports:
         raise Invalid(
             f"service {name!r} does not answer at its address {address}, because its image exposes no port: "

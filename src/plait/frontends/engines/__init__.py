@@ -4,5 +4,8 @@ options       options of `network create -o`
 provisioning  the network in Plait for an engine's network, with its prefixes and routers
 labels        settings in a container's labels
 podman        labels of podman's containers, which its plugins don't get; bolt: its older database
-serving       a container's names, groups, service and published ports; its service after it is gone
+containers    the record of a container, and the plan that follows from it
+reconciler    puts plans in force; backends: their services
+attaching     a container of podman or CNI, in one call
+serving       services and published ports in the store; a service after its containers are gone
 """

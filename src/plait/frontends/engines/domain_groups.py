@@ -32,6 +32,10 @@ def destination(text: str) -> Destination:
     return Destination(domain, packets.known.protocol, packets.ports)
 
 
+def group_name(destinations: Collection[Destination]) -> str:
+    return PREFIX + _digest(destinations)
+
+
 async def groups_for(intent: Intent, destinations: Collection[Destination]) -> tuple[str, ...]:
     """Return the id of the group for these destinations, which is created if needed; none without any.
 
@@ -40,7 +44,7 @@ async def groups_for(intent: Intent, destinations: Collection[Destination]) -> t
     if not destinations:
         return ()
     wanted = {_digest([each]): each for each in destinations}
-    name = PREFIX + _digest(destinations)
+    name = group_name(destinations)
     try:
         group = await intent.groups.get(name)
     except NotFound:

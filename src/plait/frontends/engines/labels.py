@@ -62,6 +62,9 @@ Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
 class FeatureLabel(Protocol):
     """A feature's label, which gives the services of a container a further use."""
 
+    def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
+        """Return the further services that `apply` makes a container join. Raises Invalid."""
+
     async def apply(
         self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join
     ) -> None:

@@ -1,4 +1,4 @@
-"""Names, groups, services and published ports of a container, from its name and labels.
+"""The services and published ports that a container's labels declare.
 
 Each function asks for a state, so repeating it changes nothing. A service has the ports that its containers
 declare (`intent/services/merging.py`). It keeps its address until its network is removed: containers are
@@ -11,32 +11,24 @@ the store if all remaining containers are ready and declare the same.
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
-from time import monotonic
-from typing import TypeVar
 
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import Attached, Attachments, AttachmentSpec
-from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label
 from plait.frontends.publishing import outside_of
 from plait.intent import Intent, IntentError, NotFound, Taken
-from plait.intent.closing import named_groups, open_groups
 from plait.intent.errors import Stale
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
-from plait.intent.policy.workloads import groups_by_workload
-from plait.intent.ports.port_spec import MAX_ALIASES, PortSettings
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
-from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
@@ -44,114 +36,11 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import StoreError, StoreUnavailable
+from plait.store.api import StoreError
 
 _LONGEST_NAME = 63
 
-OUTAGE_PATIENCE_S = 15.0
-"""As long as Docker waits for an unavailable plugin."""
-
-R = TypeVar("R")
 log = structlog.get_logger("plait.services")
-
-
-async def attach(
-    site: Site, attachments: Attachments, key: str, wanted: AttachmentSpec, settings: ContainerSettings
-) -> Attached:
-    """Plug a container in, filtered by the groups of `settings` from its first packet on, and serve.
-
-    Raises as `Attachments.attach`; then nothing is left.
-    """
-    of_domains = await groups_for(site.intent(wanted.project), settings.domains)
-    groups = tuple(dict.fromkeys((*wanted.port.groups, *settings.groups, *of_domains)))
-    spec = replace(wanted.port, groups=groups, aliases=await _free_aliases(site, wanted, settings))
-    intent = site.intent(wanted.project)
-    if naming := await groups_naming(intent, settings.workload):
-        spec = replace(spec, groups=tuple(dict.fromkeys((*groups, *naming))))
-    if settings.workload is not None:
-        labelled = sorted({(await intent.groups.get(each)).id for each in groups})
-        spec = replace(spec, workload=settings.workload, labelled=tuple(labelled))
-    attached = await attachments.attach(key, replace(wanted, port=spec))
-    joined = dict[ContainerSettings, Service]()
-
-    async def join(port: Port, asked: ContainerSettings) -> Service:
-        if asked not in joined:
-            joined[asked] = await service_for(intent, port, asked)
-            await serve(site, port, joined[asked], asked)
-        return joined[asked]
-
-    try:
-        await join_groups(intent, attached.port, settings.workload, known=naming)
-        if settings.service is not None:
-            await join(attached.port, settings)
-        elif settings.published:
-            await publish(site, attached.port, settings.published, None)
-        for name, text in settings.of_features:
-            await feature_label(name).apply(intent, text, settings, [attached.port], join)
-    except BaseException:
-        await attachments.detach(key)
-        for service in joined.values():
-            await intent.declarations.settle(service.id)
-        raise
-    return attached
-
-
-async def _free_aliases(site: Site, wanted: AttachmentSpec, settings: ContainerSettings) -> tuple[str, ...]:
-    """Return a container's names without those of services, which keep theirs."""
-    if not wanted.port.aliases:
-        return ()
-    services = (await load(site.store, wanted.project, wanted.port.network)).services
-    taken = {*services, (settings.service or "").lower()}
-    return tuple(each for each in wanted.port.aliases if each.lower() not in taken)
-
-
-async def groups_naming(intent: Intent, workload: str | None) -> Sequence[str]:
-    """Return the ids of the groups that name a container. Raises StoreError."""
-    return (
-        () if workload is None else (await groups_by_workload(intent.store, intent.project)).get(workload, ())
-    )
-
-
-async def join_groups(intent: Intent, port: Port, workload: str | None, *, known: Collection[str]) -> None:
-    """Add a port to the groups that have named its container since the `known` ones were read.
-
-    Their writer may not have seen the workload yet. Raises IntentError, Invalid, StoreError.
-    """
-    for group in set(await groups_naming(intent, workload)).difference(known):
-        await intent.members.add(group, [port.id])
-
-
-async def filter_by(site: Site, port: Port, groups: Iterable[str]) -> Port:
-    """Have these groups filter a port besides those that do, and open it if it was closed.
-
-    Raises IntentError, Invalid, StoreError; then it is as it was.
-    """
-    intent = site.intent(port.project)
-    wanted = {*await open_groups(intent, port), *[(await intent.groups.get(each)).id for each in groups]}
-    if wanted == set(named_groups(port)):
-        return port
-    return await intent.ports.set(port.id, groups=tuple(sorted(wanted)))
-
-
-async def call(
-    site: Site, port: Port, names: Iterable[str], *, workload: str | None = None, labelled: Iterable[str] = ()
-) -> None:
-    """Let others find a port by those of `names` that are no service's, and groups by its `workload`.
-
-    The first is the port's own name, if no other port of the project has it. Raises IntentError, Invalid,
-    StoreError.
-    """
-    intent = site.intent(port.project)
-    services = (await load(site.store, port.project, port.network)).services
-    aliases = tuple(each for each in names if each.lower() not in services)[:MAX_ALIASES]
-    settings = PortSettings(aliases=aliases, workload=workload, labelled=tuple(sorted(set(labelled))))
-    if aliases and port.name != aliases[0]:
-        with suppress(Taken, Invalid):
-            # In one change, which the flows of everything that forwards to the port follow.
-            await intent.ports.set(port.id, **settings | {"name": aliases[0]})
-            return
-    if any(getattr(port, field) != value for field, value in settings.items()):
-        await intent.ports.set(port.id, **settings)
 
 
 async def find_service(intent: Intent, port: Port, name: str) -> Service | None:
@@ -230,10 +119,10 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
 
     Raises IntentError, Invalid, StoreError.
     """
-    published = site.intent(port.project).published
+    published = site.own.intent(port.project).published
     there = {
         PortNumber(each.number, each.target_port, each.protocol): each
-        for each in (await uses_of(site.store, port.id)).publications
+        for each in (await uses_of(published.store, port.id)).publications
     }
     wanted = [PortNumber(each.number, each.inside, each.protocol) for each in numbers]
     await published.unpublish_all(
@@ -290,21 +179,6 @@ async def _declared_publications(
     called = await outside_of(site, port.project, port.network, external)
     outside = (await load_external(site.store, port.project, called)).network.id
     return tuple(DeclaredPublication(outside, each.protocol, each.number, each.inside) for each in numbers)
-
-
-async def wait_for_store(work: Callable[[], Awaitable[R]]) -> R:
-    """Return the result of `work`; retry while the store is unavailable, because an engine asks only once.
-
-    Raises StoreUnavailable if that takes too long, and all else that `work` raises at once.
-    """
-    until, retry = monotonic() + OUTAGE_PATIENCE_S, Retry(last_s=0.5)
-    while True:
-        try:
-            return await work()
-        except StoreUnavailable:
-            if monotonic() > until:
-                raise
-            await retry.pause()
 
 
 class ServiceReconciler(Part):

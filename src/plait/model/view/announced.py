@@ -1,8 +1,14 @@
 """The announcement of a port by its host, once packets can reach the port."""
 
+import msgspec
+from msgspec.structs import replace
+
+from plait.model.checks import Invalid
 from plait.model.dns_names import names_of_port
 from plait.model.entities import Endpoint, Port
+from plait.model.services import Backend, BackendHealth, Declaration
 from plait.model.view.records import ResolvedEndpoint
+from plait.model.view.view import View
 
 
 def endpoint_of(
@@ -26,3 +32,43 @@ def endpoint_of(
         macs=() if endpoint is None else endpoint.macs,
         direct_number=0 if endpoint is None else endpoint.direct_number,
     )
+
+
+class _Membership(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An endpoint as a backend: its container's declaration, and the result of its health check."""
+
+    declared: Declaration | None = None
+    is_alive: bool | None = None
+    reason: str = ""
+
+
+def with_backends(endpoint: Endpoint, view: View) -> Endpoint:
+    """Return an announcement with the port's backends, so that other hosts get them without the store."""
+    services = {}
+    for id, backend in sorted(view.members("backends of port", endpoint.port).items()):
+        assert isinstance(backend, Backend)
+        declared = backend.declared and replace(backend.declared, sequence=0, is_drained=False, published=())
+        if (health := view.get(BackendHealth, id)) is not None:
+            services[backend.service] = _Membership(declared, health.is_alive, health.reason)
+        elif declared is not None:
+            services[backend.service] = _Membership(declared)
+    return replace(endpoint, backends=msgspec.json.encode(services).decode()) if services else endpoint
+
+
+def backends_of(endpoint: Endpoint) -> list[Backend | BackendHealth]:
+    """Return the records in an announcement. If they can't be read, only the store's records count."""
+    found: list[Backend | BackendHealth] = []
+    port, network, host = endpoint.port, endpoint.network, endpoint.host
+    ips = tuple(address for address in endpoint.ips if address not in endpoint.learned)
+    try:
+        for id, its in msgspec.json.decode(endpoint.backends or "{}", type=dict[str, _Membership]).items():
+            found.append(
+                Backend(service=id, port=port, network=network, ips=ips, slots=(0,), declared=its.declared)
+            )
+            if its.is_alive is not None:
+                found.append(
+                    BackendHealth(service=id, port=port, host=host, is_alive=its.is_alive, reason=its.reason)
+                )
+    except (msgspec.DecodeError, Invalid, RecursionError):
+        return []
+    return found

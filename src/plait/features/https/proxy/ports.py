@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from plait.agent.frontend import Site
+from plait.agent.replica.scope import of_network
 from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, PROXY_NETWORK, PROXY_PROJECT
 from plait.features.https.proxy.addresses import MAX_PROXIES, PUBLIC
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE
@@ -15,7 +16,7 @@ from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, V
 from plait.frontends.engines.provisioning import give_up
 from plait.frontends.engines.serving import shortened
 from plait.frontends.publishing import publish_here
-from plait.intent import IntentError, NotFound, PortSpec, Taken, egress
+from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken, egress
 from plait.intent.errors import Full
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.physical_networks import find_host_uplink
@@ -46,11 +47,13 @@ class ProxyPorts:
 
     async def public(self) -> Attached:
         """Return the public port once it is up, and has the host's ports 80 and 443."""
-        if (uplink := await find_host_uplink(self._site.store)) is None:
+        if (uplink := await find_host_uplink(self._site.own.records)) is None:
             raise IntentError("the proxy needs the host uplink", "run 'plait host-uplink enable'")
         if (attached := await self._existing(PUBLIC_INTERFACE)) is None:
             attached = self.known[PUBLIC_INTERFACE] = await self._create_public(uplink)
-        published = {each.number for each in (await uses_of(self._site.store, attached.port.id)).publications}
+        published = {
+            each.number for each in (await uses_of(self._site.own.records, attached.port.id)).publications
+        }
         missing = [PortNumber(each) for each in (HTTP_PORT, HTTPS_PORT) if each not in published]
         await publish_here(self._site, attached.port, missing, uplink.id)
         return attached
@@ -60,9 +63,8 @@ class ProxyPorts:
         interface = interface_in(id)
         if (attached := await self._existing(interface)) is not None:
             return attached
-        intent = self._site.intent(project)
-        with suppress(Taken):
-            await intent.groups.create(GROUP, isolated=True)
+        intent = await self._replicate(interface, project, id)
+        await self._site.own.ensure(project, _create_group)
         network = await intent.networks.get(id)
         prefixes = [checks.prefix(each.prefix) for each in await intent.subnets.list(id)]
         # Containers keep the low addresses: those that they had before a restart, or that `--ip` will name.
@@ -85,6 +87,7 @@ class ProxyPorts:
             if (interface := key.removeprefix(_KEYS)) not in interfaces:
                 self.known.pop(interface, None)
                 await self._attachments.detach(key)
+        self._site.own.replica.drop(_KEYS, but={_KEYS + interface for interface in interfaces})
 
     async def remove(self) -> None:
         """Remove all ports, and with the last proxy also the public network."""
@@ -102,11 +105,11 @@ class ProxyPorts:
         return self.known[interface]
 
     async def _create_public(self, uplink: Network) -> Attached:
-        intent, key = self._site.intent(PROXY_PROJECT), _KEYS + PUBLIC_INTERFACE
-        with suppress(Taken):
-            await intent.networks.create(PROXY_NETWORK, subnets=[str(each) for each in PUBLIC.values()])
-        network = await intent.networks.get(PROXY_NETWORK)
-        await egress.connect(intent, network, router=None, external=uplink.id)
+        network = await self._site.own.ensure(PROXY_PROJECT, partial(_public_network, uplink=uplink))
+        intent, key = (
+            await self._replicate(PUBLIC_INTERFACE, PROXY_PROJECT, network.id),
+            _KEYS + PUBLIC_INTERFACE,
+        )
         subnets = [each for each in await intent.subnets.list(network.id) if each.version in versions()]
         spec = PortSpec(
             name=shortened(f"proxy-{self._site.config.host}"),
@@ -119,6 +122,25 @@ class ProxyPorts:
             raise Full(f"{MAX_PROXIES} hosts have a proxy, which is the limit", "remove one") from None
         return await self._attachments.finish(key, port)
 
+    async def _replicate(self, interface: str, project: str, network: str) -> Intent:
+        """Return a project in the replica, once that has a network (an id)."""
+        self._site.own.replica.keep(_KEYS + interface, of_network(project, network))
+        await self._site.own.loaded()
+        return self._site.own.intent(project)
+
     def _spec(self, interface: str, project: str, port: PortSpec) -> AttachmentSpec:
         link = Veth(interface=interface, namespace=self._namespace)
-        return AttachmentSpec(port=port, project=project, link=link)
+        return AttachmentSpec(port=port, project=project, link=link, is_owned=True)
+
+
+async def _create_group(intent: Intent) -> None:
+    with suppress(Taken):
+        await intent.groups.create(GROUP, isolated=True)
+
+
+async def _public_network(intent: Intent, uplink: Network) -> Network:
+    with suppress(Taken):
+        await intent.networks.create(PROXY_NETWORK, subnets=[str(each) for each in PUBLIC.values()])
+    network = await intent.networks.get(PROXY_NETWORK)
+    await egress.connect(intent, network, router=None, external=uplink.id)
+    return network

@@ -3,7 +3,7 @@
     routes, services, the other proxies --_wire--> ports, the namespace, the wanted sites
     the wanted sites --_serve--> Caddy's configuration --> its certificates
 
-Rule 1: nothing is changed while the store is unavailable, and Caddy gets no sites before it has been read.
+Rule 1: the proxy reads the host's replica, so it also starts while the store is unavailable.
 Rule 2: Caddy gets its first sites once the CA can reach it, because it repeats an order only after minutes.
 Rule 3: a network that refuses the proxy's port hinders no other.
 """
@@ -105,6 +105,7 @@ class Proxy:
             try:
                 await self._ports.remove()
             finally:
+                self._site.own.replica.keep(COMPONENT, ())
                 self._ports.known.clear()
                 await to_its_end(partial(namespaces.remove, self._namespace))
 
@@ -117,7 +118,7 @@ class Proxy:
     # -- the store and the namespace
 
     async def _follow_routes(self) -> None:
-        async with aclosing(follow(self._site.store, ROUTE.prefix)) as events:
+        async with aclosing(follow(self._site.own.records, ROUTE.prefix)) as events:
             async for _ in events:
                 self._store_changed.set()
 
@@ -151,9 +152,14 @@ class Proxy:
         """Return the problems of single networks. Raises `FAILURES`."""
         await to_its_end(partial(namespace.create, self._namespace))
         await self._site.engine.gate.opened()
-        store = self._site.store
+        self._site.own.replica.keep(COMPONENT, [ROUTE.prefix])
+        await self._site.own.loaded()
+        if not self._site.own.replica.has(ROUTE.prefix):
+            await self._site.own.replica.complete()
+        store = self._site.own.records
         public = await self._ports.public()
         ends = {PUBLIC_INTERFACE: public.config.end}
+        await self._site.own.loaded()
         routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
         ids = {each.service for each in routes}
         self._watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}

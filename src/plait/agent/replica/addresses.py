@@ -1,0 +1,176 @@
+"""The addresses that a host holds for its next containers (`intent/commit/spares.py`).
+
+    claimed in advance --> unused --> a port has it --> used --> returned to the subnet
+
+Rule 1: a new container gets an unused address while there is one, because clients may remember a used one.
+Rule 2: the host keeps as many used addresses as it has had containers at once, so all start after a reboot.
+Rule 3: an address is marked on disk before it is returned, because the store's answer may be lost.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from plait.agent.replica import scope
+from plait.agent.replica.replica import Replica
+from plait.intent import IntentError, PortSpec
+from plait.intent.commit import spares
+from plait.intent.commit.allocation import AddressSearches
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out
+from plait.intent.lookup.network_view import load
+from plait.intent.ports.draft import PortDraft
+from plait.model import addresses
+from plait.model.checks import Invalid
+from plait.model.codec import decode
+from plait.model.docker import DockerNetwork
+from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
+from plait.store import keys
+
+MIN_SPARES = 8
+_SHARE_OF_FREE = 4
+"""A host claims at most a quarter of a subnet's free addresses."""
+_COUNTED_SIZE = 4096
+"""Only subnets up to this size have their claims counted."""
+_TOGETHER = 32
+_NETWORKS, _USAGE = "network", "usage"
+
+
+class _Usage(msgspec.Struct):
+    """`peak`: the most ports at once in a subnet. `used`: addresses that ports have had, the oldest first,
+    each with whether the container has asked for that very address."""
+
+    peak: int = 0
+    used: dict[str, bool] = {}
+
+
+class HeldAddresses:
+    """`shares_addresses`: other hosts learn of a new endpoint without the store.
+
+    Otherwise they count an address as a member of its former security groups until the store has the removal.
+    """
+
+    def __init__(self, replica: Replica, *, shares_addresses: bool) -> None:
+        self._replica = replica
+        self._records = replica.records
+        self._host = replica.records.host
+        self._shares_addresses = shares_addresses
+        self._usage = self._records.notes(_USAGE, _Usage)
+        self.networks = self._records.notes(_NETWORKS, bool)
+        """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
+
+    def add_network(self, network: Network) -> None:
+        """Hold addresses in a network, until it is deleted."""
+        self.networks[network.id] = True
+        self._replica.keep(network.id, scope.of_network(network.project, network.id))
+        self._records.note(_NETWORKS, network.id, True)
+
+    def free(self, subnet: str) -> set[str]:
+        """Return the addresses in a subnet (an id) that the host holds, and that none of its ports has."""
+        listed = self._records.values(keys.spare.prefix(self._host, subnet))
+        held = {address for address, value in listed.items() if value != spares.RECALLED}
+        held |= {fixed.address for fixed, _ in self._of_removed_ports() if fixed.subnet == subnet}
+        return {address for address in held if keys.address(subnet, address) not in self._records.items}
+
+    def choose(self, subnet: Subnet, preferred: Sequence[str]) -> str | None:
+        """Return the address for a new port; None if the host holds none."""
+        pool, used = addresses.space(subnet), self._usage.get(subnet.id, _Usage()).used
+        free = {address for address in self.free(subnet.id) if addresses.number(address) in pool}
+        if former := [address for address in preferred if address in free]:
+            return former[0]
+        if not self._shares_addresses:
+            free -= {fixed.address for fixed, port in self._of_removed_ports() if port.groups}
+        unused = sorted(free - used.keys(), key=addresses.number)
+        return next(
+            iter(unused or [each for each in sorted(used, key=used.__getitem__) if each in free]), None
+        )
+
+    def note_use(self, port: Port, asked: Collection[str] = ()) -> None:
+        """Note that a port has its addresses; `asked`: those that its container has named."""
+        for fixed in port.addresses:
+            usage = self._usage.setdefault(fixed.subnet, _Usage())
+            usage.used[fixed.address] = usage.used.pop(fixed.address, False) or fixed.address in asked
+            usage.peak = max(usage.peak, self._ports_in(fixed.subnet))
+            self._records.note(_USAGE, fixed.subnet, usage)
+
+    def mark_surplus(self) -> None:
+        """Give up the addresses that were recalled, or that no container will need."""
+        records, subnets = self._records, {subnet.id: subnet for subnet in self._subnets()}
+        kept: set[str] = set()
+        for id, subnet in subnets.items():
+            free, usage, pool = self.free(id), self._usage.get(id, _Usage()), addresses.space(subnet)
+            used = [each for each in sorted(usage.used, key=usage.used.__getitem__) if each in free]
+            unused = (each for each in free - usage.used.keys() if addresses.number(each) in pool)
+            kept.update(f"{id}/{each}" for each in (*unused, *used[-max(MIN_SPARES, usage.peak) :]))
+        prefix = keys.spare.prefix(self._host)
+        idle = {rest for rest in records.values(prefix) if keys.ADDRESSES + rest not in records.items}
+        records.change(dict.fromkeys(prefix + rest for rest in sorted(idle - kept)))
+        for id, usage in list(self._usage.items()):
+            present = self.free(id) | records.values(keys.address.prefix(id)).keys()
+            usage.used = {address: is_asked for address, is_asked in usage.used.items() if address in present}
+            if id not in subnets:
+                del self._usage[id]
+            records.note(_USAGE, id, self._usage.get(id))
+        for id in list(self.networks):
+            if self._replica.has(keys.network.folder(id)) and keys.network(id) not in records.items:
+                del self.networks[id]
+                records.note(_NETWORKS, id, None)
+                self._replica.keep(id, ())
+
+    async def refill(self) -> None:
+        """Claim addresses in the subnets where half of the unused ones are gone. Raises StoreError."""
+        for subnet in list(self._subnets()):
+            unused = len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
+            wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
+            if 2 * unused > wanted:
+                continue
+            if pool.size <= _COUNTED_SIZE:
+                claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
+                claimed = sum(addresses.number(key.rpartition("/")[2]) in pool for key in claims)
+                wanted = min(wanted, (pool.size - claimed + unused) // _SHARE_OF_FREE)
+            if wanted > unused:
+                with suppress(IntentError, Invalid):  # The subnet is full or deleted by now.
+                    await self._claim(subnet, min(wanted - unused, _TOGETHER))
+
+    async def _claim(self, subnet: Subnet, count: int) -> None:
+        draft = PortDraft(PortSpec(network=subnet.network, subnets=(subnet.id,) * count), 0)
+        searches = AddressSearches(self._replica, may_recall=False)
+
+        async def make(failed: Failed) -> Plan[None]:
+            await draft.choose_again(failed, searches)
+            view = await load(self._replica, subnet.project, subnet.network)
+            await searches.begin(each for each in view.subnets if each.id == subnet.id)
+            records, pairs = {}, [pair.prefix for _, pair in view.pairs]
+            for fixed in await draft.addresses(view, searches, addresses.mac_of(subnet.id), pairs):
+                records[keys.address(subnet.id, fixed.address)] = spares.owner(self._host)
+                records[keys.spare(self._host, subnet.id, fixed.address)] = subnet.network.encode()
+            compares, writes = born(records)
+            return Plan(None, (view.unchanged, *compares), (*writes, *searches.cursors(draft.searched)))
+
+        await carry_out(self._replica, make, f"spare addresses of subnet {subnet.prefix}")
+
+    def _subnets(self) -> Iterator[Subnet]:
+        """Yield the subnets in which the host holds addresses. A swarm and Neutron assign their own."""
+        dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._host))
+        pooled = {pool.subnet for docker in dockers if not docker.is_of_swarm for pool in docker.pools}
+        for id in sorted({*self.networks, *(docker.network for docker in dockers)}):
+            network = self._records.find(Network, keys.network(id))
+            if network is None or network.reach is ReachMode.ASK:
+                continue
+            for subnet in self._records.find_all(Subnet, keys.subnet.prefix(id)):
+                is_plain = subnet.ipam is None and subnet.physical is None and not subnet.is_autonomous
+                if is_plain and (id in self.networks or subnet.id in pooled):
+                    yield subnet
+
+    def _ports_in(self, subnet: str) -> int:
+        owners = self._records.values(keys.address.prefix(subnet)).values()
+        return sum(keys.bound(self._host, owner.decode()) in self._records.items for owner in owners)
+
+    def _of_removed_ports(self) -> Iterator[tuple[FixedAddress, Port]]:
+        """Yield the addresses of removed ports that the store still has."""
+        for key, pending in self._records.pending.items():
+            is_removed = pending.value is None and key.startswith(keys.BOUND)
+            if is_removed and (stored := self._records.stored_value(key)) is not None:
+                with suppress(Invalid):
+                    port = decode(Port, stored)
+                    yield from ((fixed, port) for fixed in port.addresses)

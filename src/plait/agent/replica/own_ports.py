@@ -1,0 +1,282 @@
+"""The ports of a host's containers: created, changed and removed in the replica, and stored afterwards.
+
+Rule 1: the path is the same with and without the store. The store is asked only for what the host lacks: an
+address that it does not hold, or an object that it does not know.
+Rule 2: the replica's refusal is final only once its records are current, or the store is unavailable.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.faults import Faults
+from plait.agent.part import Part
+from plait.agent.replica.addresses import HeldAddresses
+from plait.agent.replica.pending import followed_key
+from plait.agent.replica.records import NeedsStore
+from plait.agent.replica.replica import Replica
+from plait.agent.replica.writer import Writer
+from plait.agent.state_cache_journal import DiskView
+from plait.intent import Intent, IntentError, PortSpec
+from plait.intent.commit import spares
+from plait.intent.lookup.network_view import NetworkView, load
+from plait.intent.ports.draft import candidate_subnets, subnet_around
+from plait.model import spelling
+from plait.model.checks import Invalid
+from plait.model.entities import Network, Port, Subnet
+from plait.model.external import Publication
+from plait.model.services import Service
+from plait.retry import Retry
+from plait.store import keys, relations
+from plait.store.api import Store, StoreError, StoreUnavailable
+from plait.tasks import wait_at_most
+
+log = structlog.get_logger("plait.replica")
+
+R = TypeVar("R")
+STORED_WITHIN_S = 5.0
+_REMEMBERED_LOSSES = 1024
+
+
+class OwnPorts(Part):
+    """`records` is the local store, and `replica` the real one. `lost`: why ports were taken away, by id.
+
+    `disk` None: the replica does not outlast the process. `has_gossip`: other hosts learn of endpoints
+    without the store.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        host: str,
+        faults: Faults,
+        disk: DiskView | None = None,
+        *,
+        has_gossip: bool = False,
+    ) -> None:
+        self.replica = Replica(store, host, disk)
+        self.records = self.replica.records
+        self.addresses = HeldAddresses(self.replica, shares_addresses=has_gossip)
+        self.writer = Writer(self.replica, self.lose)
+        self.has_gossip = has_gossip
+        self.lost: dict[str, str] = {}
+        self._faults = faults
+        self._disk = disk
+        self._choosing, self._writing = asyncio.Lock(), asyncio.Lock()
+        self._is_due, self._is_unsynced = asyncio.Event(), asyncio.Event()
+        self._may_write = True
+        self._is_late = False
+        self.records.watchers.append(self._records_changed)
+
+    def intent(self, project: str) -> Intent:
+        """Return a project in the local store."""
+        return Intent(self.records, project=project)
+
+    async def loaded(self) -> None:
+        """Wait for the objects that have just entered the scope. Raises StoreError if there is no replica."""
+        if not self.replica.is_active:
+            await self.replica.complete()
+        elif not self.replica.is_complete:
+            await self._if_store_answers(self.replica.complete)
+
+    async def locally(self, project: str, work: Callable[[Intent], Awaitable[R]]) -> R:
+        """Return the result of `work` in the local store. Raises what it raises, and StoreError."""
+        await self.loaded()
+        try:
+            return await work(self.intent(project))
+        except (IntentError, Invalid):
+            if not await self.refresh():
+                raise
+        return await work(self.intent(project))
+
+    async def ensure(self, project: str, work: Callable[[Intent], Awaitable[R]]) -> R:
+        """Return the result of `work`, which creates what is missing. Only that needs the store."""
+        with suppress(NeedsStore, IntentError):
+            return await work(self.intent(project))
+        result = await work(Intent(self.replica, project=project))
+        await self.replica.refresh()
+        return result
+
+    async def refresh(self) -> bool:
+        """Make the replica current, and return whether the store has answered."""
+        return await self._if_store_answers(self.replica.refresh)
+
+    async def use_network(self, project: str, ref: str) -> Network:
+        """Return a network, in which the host holds addresses from now on. Raises NotFound, StoreError."""
+        with suppress(IntentError):
+            if (network := await self.intent(project).networks.get(ref)).id in self.addresses.networks:
+                return network
+        network = await Intent(self.replica, project=project).networks.get(ref)
+        self.addresses.add_network(network)
+        await self.replica.complete()
+        await self.stored()
+        return network
+
+    # -- ports
+
+    async def create(self, project: str, spec: PortSpec) -> Port:
+        """Create a port of this host. Raises IntentError, Invalid, StoreError."""
+        return await self._with_addresses(project, spec, lambda intent, held: intent.ports.create(held))
+
+    async def add_address(self, port: Port, spec: PortSpec) -> Port:
+        """Give a port the one further address that `spec` asks for. Raises as `create`."""
+
+        async def add(intent: Intent, held: PortSpec) -> Port:
+            address, subnet = next(iter(held.addresses or ()), None), next(iter(held.subnets), None)
+            more = intent.secondary_addresses
+            return await more.add(port.id, address=address, subnet=subnet, preferred=held.preferred)
+
+        return await self._with_addresses(port.project, spec, add)
+
+    def remove(self, port: Port) -> None:
+        """Remove a port with its published ports and backends. The host keeps its addresses."""
+        records = self.records
+        self.addresses.note_use(port)
+        services = records.values(keys.used.prefix(port.id, Service.kind))
+        published = records.values(keys.used.prefix(port.id, relations.PUBLICATION))
+        publications = filter(None, (records.find(Publication, keys.publication(id)) for id in published))
+        backends = (keys.backend(service, port.id) for service in services)
+        records.change(dict.fromkeys((*map(followed_key, (port, *publications)), *backends)))
+
+    async def _with_addresses(
+        self, project: str, spec: PortSpec, make: Callable[[Intent, PortSpec], Awaitable[Port]]
+    ) -> Port:
+        async def from_held(intent: Intent) -> Port | None:
+            async with self._choosing:
+                held = self._held(spec, await load(self.records, project, spec.network))
+                return None if held is None else await make(intent, held)
+
+        if (port := await self.locally(project, from_held)) is None:
+            try:
+                await self.write()
+                port = await from_held(self.intent(project))
+                port = port or await make(Intent(self.replica, project=project), spec)
+                await self.replica.complete()
+            except StoreUnavailable as error:
+                lacking = f"address {spec.addresses[0]}" if spec.addresses else "a free address"
+                raise StoreUnavailable(f"this host does not hold {lacking}, and {error}") from None
+        self.addresses.note_use(port, spec.addresses or ())
+        return port
+
+    def _held(self, spec: PortSpec, view: NetworkView) -> PortSpec | None:
+        """Return `spec` with addresses that the host holds; None if it lacks one."""
+        chosen, autonomous = [], []
+        for address in map(spelling.address, spec.addresses or ()):
+            if str(address) not in self.addresses.free(subnet_around(address, view).id):
+                return None
+            chosen.append(str(address))
+        for subnets in candidate_subnets(spec, view):
+            if subnets[0].is_autonomous:
+                autonomous.append(subnets[0].id)
+            elif (held := self._choose(spec, subnets)) is None:
+                return None
+            else:
+                chosen.append(held)
+        return replace(spec, addresses=tuple(chosen), subnets=tuple(autonomous))
+
+    def _choose(self, spec: PortSpec, subnets: Sequence[Subnet]) -> str | None:
+        held = next(filter(None, (self.addresses.choose(subnet, spec.preferred) for subnet in subnets)), None)
+        # An auxiliary port leaves the spare addresses to containers, unless it can't get another.
+        return None if spec.is_auxiliary and held not in spec.preferred and not self.replica.outage else held
+
+    def lose(self, port: Port, reason: str) -> None:
+        """Take a port from a container that still runs."""
+        log.info("container loses its port", port=port.name, reason=reason)
+        self.lost = dict([*self.lost.items(), (port.id, reason)][-_REMEMBERED_LOSSES:])
+        self.remove(port)
+
+    # -- the store catches up
+
+    async def write(self) -> None:
+        """Write all pending changes, and adjust the spare addresses. Raises StoreError."""
+        if self.replica.outage:
+            await self.replica.get([keys.host(self.records.host)])
+        if not self._may_write:
+            raise StoreUnavailable("another agent has this host's name: see 'plait status'")
+        async with self._writing:
+            await self.replica.complete()
+            await self.writer.write()
+            await self.replica.complete()
+            async with self._choosing:
+                self.addresses.mark_surplus()
+            surplus = {key: mark for key, mark in self.records.pending.items() if key.startswith(keys.SPARES)}
+            if surplus and await self.sync():
+                await spares.release(self.replica, surplus)
+                for key in filter(self.records.stored_value, surplus):
+                    await self.replica.verify([key])
+                self.records.settle(surplus)
+            await self.addresses.refill()
+            self._is_late = False
+            self._faults.replace("replica", map(self._faults.problem, dict.fromkeys(self.writer.problems)))
+
+    async def stored(self) -> bool:
+        """Wait until a store that answers has all changes, so that a user's next command finds them."""
+        return await self._if_store_answers(self.write)
+
+    async def _if_store_answers(self, work: Callable[[], Awaitable[None]]) -> bool:
+        """Return whether `work` has succeeded in time. It is not cancelled, because it may be half done."""
+        if self.replica.outage or self._is_late:
+            return False
+        task = asyncio.ensure_future(work())
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        try:
+            async with asyncio.timeout(STORED_WITHIN_S):
+                await asyncio.shield(task)
+        except (StoreError, TimeoutError):
+            self._is_late = True
+            self._is_due.set()
+        return not self._is_late
+
+    async def sync(self) -> bool:
+        """Return whether the records would outlast a power failure now."""
+        if self._disk is None:
+            return True
+        await self._disk.sync()
+        text = f"the replica can't be saved ({self._disk.problem}): free some space at {self._disk.path}"
+        self._faults.replace("replica's disk", [self._faults.problem(text)] if self._disk.problem else ())
+        return self._disk.problem is None
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        self._may_write = is_allowed
+        self._is_due.set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.replica.run(), name="replica")
+            tasks.create_task(self._keep_synced(), name="replica synced")
+            await self.replica.ready.wait()
+            retry = Retry()
+            while True:
+                self._is_due.clear()
+                try:
+                    await self.write()
+                    is_done = not self.writer.problems
+                except StoreError as error:
+                    log.debug("containers can't be stored yet", reason=str(error))
+                    is_done = False
+                if is_done:
+                    retry.succeeded()
+                is_idle = is_done or not self._may_write
+                await wait_at_most(self._is_due, None if is_idle else retry.next_delay_s())
+
+    async def _keep_synced(self) -> None:
+        """Sync every change soon: after a power failure, older rules would open what is closed by now."""
+        while await self._is_unsynced.wait():
+            self._is_unsynced.clear()
+            retry = Retry()
+            while not await self.sync():
+                await retry.pause()
+                self._is_due.set()
+            await retry.pause()
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        self._is_unsynced.set()
+        if self.records.pending or any(
+            key.startswith((keys.SPARES, keys.DOCKER, keys.NETWORKS)) for key in changed
+        ):
+            self._is_due.set()

@@ -1,0 +1,317 @@
+"""The replica's records: the stored ones, the host's pending changes, and the local store that has both.
+
+Rule 1: the local store is a function of these and of the announced backends. Claims and indexes are derived
+from the objects (`records_of`), so `Intent` reads and validates there as it does in the real store.
+Rule 2: a local commit may change only the host's own objects. Any other raises `NeedsStore`.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.agent.replica import scope
+from plait.agent.replica.pending import Pending, belongs_to, followed_key
+from plait.agent.replica.services import with_backends
+from plait.agent.state_cache import StateCache
+from plait.model.checks import Invalid
+from plait.model.codec import decode, encode
+from plait.model.entities import Endpoint, Entity, Host, Port
+from plait.model.external import Publication
+from plait.model.services import Backend, BackendHealth, Service
+from plait.model.view.announced import backends_of
+from plait.store import keys
+from plait.store.api import Committed, Compare, Conflict, Delete, Put, StoreUnavailable, Write
+from plait.store.kinds import Records, object_at, records_of, type_at
+from plait.store.memory import MemoryStore
+from plait.store.reads import readable
+
+E = TypeVar("E", bound=Entity)
+T = TypeVar("T")
+
+_PREFIX, _STORED, _PENDING, _NOTE = "prefix ", "stored ", "pending ", "note "
+"""The kinds of entries on disk."""
+_DERIVED = (
+    *(keys.NAMES, keys.TITLED, keys.ALLOCATIONS, keys.USED, keys.PORTS, keys.PAIRS, keys.PUBLICATIONS),
+    *(keys.DOCKED, keys.called.prefix(), keys.member.prefix(), keys.containers.prefix()),
+)
+
+
+class NeedsStore(StoreUnavailable):
+    """A change concerns other hosts, so only the real store can take it."""
+
+
+class ReplicaRecords(MemoryStore):
+    """The local store of `host`. `stored` has the real store's records by the prefixes that were read.
+
+    Each of `watchers` gets the keys whose stored value or pending change differs.
+    """
+
+    def __init__(self, host: str, disk: StateCache | None) -> None:
+        super().__init__(history_commits=64)
+        self.host = host
+        self.items = self._contents.items
+        self.stored: dict[str, Records] = {}
+        self.pending: dict[str, Pending] = {}
+        self.watchers: list[Callable[[Collection[str]], None]] = []
+        self._disk = disk
+        self._notes: Records = {}
+        self._announced: defaultdict[str, dict[str, Records]] = defaultdict(dict)
+        """Other hosts' records by the folder of their service, and by their port."""
+        self._announced_in: dict[str, set[str]] = {}
+        self._yields: dict[str, Records] = {}
+        """The local records that follow from a key, or from a service's folder."""
+        self._sources: dict[str, Records] = {}
+        """The inverse. Two objects may have one claim for a moment, because prefixes arrive in any order."""
+        self._references: defaultdict[str, dict[str, set[str]]] = defaultdict(dict)
+        self._contents.apply([Put(keys.inventory(host), encode(Host(name=host)))])
+        self._restore({} if disk is None else disk.load())
+
+    # -- reading
+
+    def find(self, kind: type[E], key: str) -> E | None:
+        """Return an object with its pending change; None if it is missing or unreadable."""
+        return next(readable(kind, self._contents.get([key]).items), None)
+
+    def find_all(self, kind: type[E], prefix: str) -> list[E]:
+        return list(readable(kind, self._contents.snapshot(prefix).items))
+
+    def values(self, prefix: str) -> Records:
+        """Return the values below a prefix, by the rest of their keys."""
+        items = self._contents.snapshot(prefix).items
+        return {key.removeprefix(prefix): item.value for key, item in items.items()}
+
+    def port(self, id: str) -> Port | None:
+        return self.find(Port, keys.bound(self.host, id))
+
+    def stored_value(self, key: str) -> bytes | None:
+        return self.stored.get(self.prefix_of(key), {}).get(key)
+
+    def prefix_of(self, key: str) -> str:
+        """Return the prefix of `stored` that a key begins with; "" if there is none."""
+        while key := key.rpartition("/")[0]:
+            if f"{key}/" in self.stored:
+                return f"{key}/"
+        return ""
+
+    def reachable(self, roots: Iterable[str]) -> set[str]:
+        """Return these prefixes, and all that their records refer to in any number of steps."""
+        found, new = set[str](), set(roots)
+        while new:
+            found |= new
+            references = (named for prefix in new for named in self._references.get(prefix, {}).values())
+            new = set[str]().union(*references) - found
+        return found
+
+    # -- the real store's side
+
+    def learn(self, prefix: str, changes: Mapping[str, bytes | None]) -> None:
+        """Take over values that the store has below a prefix."""
+        entries: list[tuple[str, bytes | None]] = [] if prefix in self.stored else [(_PREFIX + prefix, b"")]
+        stored = self.stored.setdefault(prefix, {})
+        changes = {key: value for key, value in changes.items() if stored.get(key) != value}
+        for key, value in changes.items():
+            _assign(stored, key, value)
+            entries.append((_STORED + key, value))
+            if value is not None and key in self.pending:
+                entries.append(self._set_pending(key, replace(self.pending[key], is_new=False)))
+        self._update(changes, entries)
+
+    def forget(self, prefix: str) -> None:
+        """Drop a prefix that is out of scope."""
+        stored = self.stored.pop(prefix)
+        self._references.pop(prefix, None)
+        self._update(stored, [(_PREFIX + prefix, None), *((_STORED + key, None) for key in stored)])
+
+    def announce(self, port: str, endpoint: Endpoint | None) -> None:
+        """Take over the backends of another host's endpoint; None: it was withdrawn."""
+        before = self._announced_in.pop(port, set())
+        for folder in before:
+            del self._announced[folder][port]
+            if not self._announced[folder]:
+                del self._announced[folder]
+        for thing in () if endpoint is None or endpoint.host == self.host else backends_of(endpoint):
+            folder = keys.service.folder(thing.service)
+            self._announced[folder].setdefault(port, {})[followed_key(thing)] = encode(thing)
+            self._announced_in.setdefault(port, set()).add(folder)
+        if folders := before.union(self._announced_in.get(port, ())):
+            self._derive(folders)
+
+    # -- the host's side
+
+    async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
+        if isinstance(outcome := self._contents.commit(compares, ()), Conflict):
+            return outcome
+        changes: dict[str, Entity | None] = {}
+        for write in writes:
+            if (kind := object_at(write.key)) is None:
+                continue
+            before = self.find(kind, write.key)
+            after = decode(kind, write.value) if isinstance(write, Put) else None
+            if (thing := after or before) is None or after == before:
+                continue
+            if not belongs_to(self.host, thing) or not self.prefix_of(followed_key(thing)):
+                raise NeedsStore(f"a change of a {thing.kind} needs the store: try again when it answers")
+            changes[followed_key(thing)] = after
+        self.change(changes)
+        return Committed(self._contents.revision)
+
+    def change(self, things: Mapping[str, Entity | None]) -> None:
+        """Change the host's own objects, by their `followed_key`; None removes one."""
+        entries = []
+        for key, thing in things.items():
+            pending = Pending(None if thing is None else encode(thing), is_new=True)
+            if isinstance(thing, Port) and (before := self.find(Port, key)) is not None:
+                pending = self.pending.get(key, Pending(None)).with_change(before, thing)
+            entries.append(self._set_pending(key, pending))
+        self._update(things, entries)
+
+    def settle(self, written: Mapping[str, Pending]) -> None:
+        """Forget changes that the store has, except those that were changed again meanwhile."""
+        done = [
+            key
+            for key, pending in written.items()
+            if key in self.pending and replace(self.pending[key], is_new=pending.is_new) == pending
+        ]
+        self._update(done, [self._set_pending(key, None) for key in done])
+
+    def write_again(self) -> None:
+        """Make all of the host's own objects pending, because the store was restored and may lack them."""
+        entries = []
+        for key in {*self.pending, *(key for stored in self.stored.values() for key in stored)}:
+            thing = _decoded(key, self.items[key].value if key in self.items else None)
+            port = self.port(thing.port or "") if isinstance(thing, Publication) else thing
+            if thing is None or (isinstance(port, Port) and not scope.is_attached(port)):
+                continue
+            if port is not None and belongs_to(self.host, thing):
+                pending = replace(self.pending.get(key, Pending(None)), value=encode(thing), is_new=True)
+                entries.append(self._set_pending(key, pending))
+        self._update((), entries)
+
+    def notes(self, topic: str, kind: type[T]) -> dict[str, T]:
+        """Return the notes of a topic by their names. They are on disk, and never reach the store."""
+        found = {}
+        for key, value in self._notes.items():
+            if key.startswith(f"{topic}/"):
+                with suppress(msgspec.DecodeError):
+                    found[key.removeprefix(f"{topic}/")] = msgspec.json.decode(value, type=kind)
+        return found
+
+    def note(self, topic: str, name: str, value: object) -> None:
+        """Save a note; None removes it."""
+        key, encoded = f"{topic}/{name}", None if value is None else msgspec.json.encode(value)
+        if self._notes.get(key) != encoded:
+            _assign(self._notes, key, encoded)
+            self._update((), [(_NOTE + key, encoded)])
+
+    # -- the local store
+
+    async def _turn(self) -> None:
+        """Reads are answered at once, and there are no leases."""
+
+    def _restore(self, entries: Mapping[str, bytes]) -> None:
+        def of(kind: str) -> Records:
+            return {key.removeprefix(kind): value for key, value in entries.items() if key.startswith(kind)}
+
+        self.stored, self._notes = {prefix: {} for prefix in of(_PREFIX)}, of(_NOTE)
+        for key, value in of(_STORED).items():
+            self.stored[self.prefix_of(key)][key] = value
+        self.pending = {key: msgspec.json.decode(value, type=Pending) for key, value in of(_PENDING).items()}
+        self._update({*of(_STORED), *self.pending}, ())
+
+    def _set_pending(self, key: str, pending: Pending | None) -> tuple[str, bytes | None]:
+        _assign(self.pending, key, pending)
+        return _PENDING + key, None if pending is None else msgspec.json.encode(pending)
+
+    def _update(self, changed: Collection[str], entries: Sequence[tuple[str, bytes | None]]) -> None:
+        if self._disk is not None and entries:
+            self._disk.save(entries)
+        for key in changed:
+            if prefix := self.prefix_of(key):
+                _assign(self._references[prefix], key, set(self._named_by(key)) - {prefix} or None)
+        self._derive({self._service_folder(key) or key for key in changed})
+        for watcher in self.watchers if entries else ():
+            watcher(changed)
+
+    def _named_by(self, key: str) -> Iterator[str]:
+        """A record counts until its removal is stored, because the container or network may return."""
+        for value in (self.stored_value(key), self.pending.get(key, Pending(None)).value):
+            if value is not None:
+                yield from scope.named_by_key(key, value)
+            if (thing := _decoded(key, value)) is not None and scope.concerns(self.host, thing):
+                yield from scope.named_by_object(thing)
+
+    def _service_folder(self, key: str) -> str:
+        id = key.removeprefix(keys.SERVICES).partition("/")[0]
+        return keys.service.folder(id) if key.startswith(keys.SERVICES) else ""
+
+    def _derive(self, sources: Iterable[str]) -> None:
+        """Update all local records that follow from these keys or services, in one commit."""
+        touched: set[str] = set()
+        for source in sources:
+            own = self._service(source) if source.startswith(keys.SERVICES) else self._record(source)
+            before, after = self._yields.get(source, {}), dict(self._with_claims(own))
+            _assign(self._yields, source, after or None)
+            for key in before.keys() | after.keys():
+                _assign(self._sources.setdefault(key, {}), source, after.get(key))
+                touched.add(key)
+        writes: list[Write] = []
+        for key in sorted(touched):
+            if (value := next(reversed(self._sources[key].values()), None)) is None:
+                del self._sources[key]
+                writes.append(Delete(key))
+            elif key not in self.items or self.items[key].value != value:
+                writes.append(Put(key, value))
+        self._contents.apply(writes)
+
+    def _with_claims(self, records: Records) -> Iterator[tuple[str, bytes]]:
+        for key, value in records.items():
+            if not key.startswith(_DERIVED):
+                yield key, value
+            thing = _decoded(key, value)
+            is_object = object_at(key) is not None or isinstance(thing, Port | Publication)
+            if thing is not None and is_object and scope.concerns(self.host, thing):
+                yield from (each for each in records_of(thing).items() if each[0].startswith(_DERIVED))
+
+    def _record(self, key: str) -> Records:
+        value = self.stored_value(key)
+        if key in self.pending:
+            with suppress(Invalid):  # The view reports an unreadable record.
+                value = self.pending[key].applied_to(value)
+        return {} if value is None else {key: value}
+
+    def _service(self, folder: str) -> Records:
+        stored = self.stored.get(folder, {})
+        newer = {key: pending.value for key, pending in self.pending.items() if key.startswith(folder)}
+        for announced in self._announced.get(folder, {}).values():
+            newer |= announced
+        things = [_decoded(key, value) for key, value in stored.items()] if newer else []
+        service = next((thing for thing in things if isinstance(thing, Service)), None)
+        if service is None:
+            return stored
+        backends = {
+            key.rpartition("/")[2]: None if value is None else decode(Backend, value)
+            for key, value in newer.items()
+            if type_at(key) is Backend
+        }
+        service, merged = with_backends(service, (b for b in things if isinstance(b, Backend)), backends)
+        records = {key: value for key, value in stored.items() if newer.get(key, value) is not None}
+        records |= {key: value for key, value in newer.items() if value and type_at(key) is BackendHealth}
+        return records | {followed_key(thing): encode(thing) for thing in (service, *merged)}
+
+
+def _decoded(key: str, value: bytes | None) -> Entity | None:
+    if value is not None and (kind := type_at(key)) is not None:
+        with suppress(Invalid):
+            return decode(kind, value)
+    return None
+
+
+def _assign(values: dict[str, T], key: str, value: T | None) -> None:
+    if value is None:
+        values.pop(key, None)
+    else:
+        values[key] = value

@@ -1,0 +1,119 @@
+"""Turns an inspected container of Docker's into the record that all engines share."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.frontends.docker import swarm
+from plait.frontends.docker.endpoints import DockerEndpoints
+from plait.frontends.docker.engine import Container as Inspected
+from plait.frontends.docker.engine import EndpointSettings
+from plait.frontends.docker.networks import DockerNetworks
+from plait.frontends.engines import labels
+from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
+from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.publishing import is_routed_out
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.docker import NO_DEFAULT_ROUTE, DockerNetwork
+from plait.model.entities import Port
+from plait.model.services import Readiness
+
+
+def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Readiness) -> Member:
+    """Return a container or a guest with its labels, and with those of its swarm's service."""
+    member = read_member(container.title, container.labels, of_service)
+    return replace(
+        member,
+        id=container.id,
+        settings=replace(member.settings, exposed=container.exposed_tcp_ports),
+        readiness=readiness if container.state.running else None,
+        swarm_service=swarm.settings_of(container),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Describer:
+    """Describes containers by what the plugin knows of their networks and endpoints."""
+
+    site: Site
+    networks: DockerNetworks
+    endpoints: DockerEndpoints
+
+    async def describe(self, container: Inspected, members: Sequence[Member]) -> tuple[Container, list[str]]:
+        """Return a running container's record, and the problems that only Docker's containers can have."""
+        routed: list[ContainerEndpoint] = []
+        others: list[ContainerEndpoint] = []
+        problems = []
+        for joined in container.joined:
+            docker = await self.networks.find(joined.network_id)
+            port = await self.endpoints.port(joined.endpoint_id)
+            if docker is not None and port is not None:
+                has_egress = await is_routed_out(self.site, docker.project, docker.network, docker.external)
+                (routed if has_egress else others).append(self._endpoint(container, joined, docker, port))
+                if (label := self.networks.ignored_labels.get(docker.id)) is not None:
+                    remedy = f"create the network with '--opt {label}=...' instead"
+                    problems.append(f"is in a network whose label {label!r} has no effect: {remedy}")
+            elif (
+                reason := self.endpoints.loss_of(joined.endpoint_id, is_ours=docker is not None)
+            ) is not None:
+                problems.append(f"runs without its port, because {reason}: restart it")
+        endpoints = (*routed, *others)
+        if endpoints and len(endpoints) == len(container.joined):
+            problems += _route_problems(container, has_egress=bool(routed))
+        if (lost := container.lost_network) and await self.networks.find(self.networks.names.get(lost, lost)):
+            problems.append(
+                f"has lost its network: 'docker network connect {lost} {container.title}' adds it again"
+            )
+        workload = labels.workload_of(container.labels, container.title)
+        record = Container(id=container.id, members=tuple(members), endpoints=endpoints, workload=workload)
+        return record, problems
+
+    async def is_outside(self, container: Inspected) -> bool:
+        """Whether a container has networks, but none of Plait's."""
+        ours = [await self.networks.find(joined.network_id) for joined in container.joined]
+        return bool(ours) and not any(ours) and container.host_config.network_mode != "none"
+
+    def _endpoint(
+        self, container: Inspected, joined: EndpointSettings, docker: DockerNetwork, port: Port
+    ) -> ContainerEndpoint:
+        label = self.networks.mislabelled.get(docker.id)
+        remedy = "create the network with '--opt plait.groups=...' instead"
+        # The port has these groups from its start. An operator may have taken it out of one since.
+        groups = {*docker.groups, *self.endpoints.groups_of(joined.endpoint_id)}.intersection(port.groups)
+        return ContainerEndpoint(
+            port=port.id,
+            project=docker.project,
+            network=docker.network,
+            engine_network=docker.id,
+            names=tuple(_names(container, joined)),
+            options=ContainerSettings(groups=tuple(sorted(groups))),
+            external=docker.external,
+            unknown_filter=f"Docker keeps label {label!r} of its network to itself: {remedy}"
+            if label
+            else "",
+        )
+
+
+def lacks_default_route(container: Inspected) -> bool:
+    return not any(joined.gateway or joined.gateway_v6 for joined in container.joined)
+
+
+def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[str]:
+    """Yield what the plugin could not know or refuse at the start of a container in Plait's networks."""
+    if container.publishes and not has_egress:
+        yield "has no published port: none of its networks has egress"
+    # If the plugin could not tell which container was starting, it has left the default route to another
+    # network. That matters once this network has egress.
+    if has_egress and lacks_default_route(container):
+        yield f"{NO_DEFAULT_ROUTE}: restart it"
+
+
+def _names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
+    """Yield the container's names in a network, without those that are no DNS names."""
+    for name in dict.fromkeys((container.title, *(joined.aliases or ()), *(joined.dns_names or ()))):
+        with suppress(Invalid):
+            yield checks.domain(name)

@@ -1,0 +1,196 @@
+"""A container's place in the services of its labels, first in the replica and then in the store.
+
+A service that the host knows gets its backend at once. A new service, its published ports and an HTTP route
+need addresses and names that all hosts agree on, so they wait for the store.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.agent.replica.pending import Pending
+from plait.frontends.engines import labels, serving
+from plait.frontends.engines.containers import (
+    REFUSED,
+    BackendPlan,
+    ContainerEndpoint,
+    ContainerPlan,
+    Member,
+    problem_of,
+)
+from plait.frontends.engines.labels import ContainerSettings
+from plait.intent import IntentError, NotFound
+from plait.intent.services import backend_spec
+from plait.model.checks import Invalid
+from plait.model.entities import Port
+from plait.model.services import Backend, Declaration, Readiness, Service
+from plait.store import keys
+
+
+class TaskServices(Protocol):
+    """The services of a swarm's tasks, whose addresses the swarm assigns."""
+
+    async def labelled(self, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings) -> Service:
+        """As `serving.service_for`."""
+
+    async def virtual(self, endpoint: ContainerEndpoint, port: Port, task: Member) -> Service | None:
+        """Return the service at the task's virtual address; None while there is none."""
+
+
+class Refusals(dict[str, IntentError | Invalid]):
+    """Errors by their lines in the status."""
+
+    @contextmanager
+    def noted(self, member: Member) -> Iterator[None]:
+        try:
+            yield
+        except (IntentError, Invalid) as error:
+            self[problem_of(member, f"{REFUSED}: {error}")] = error
+
+
+def port_of(site: Site, endpoint: ContainerEndpoint) -> Port:
+    """Raises NotFound."""
+    if (port := site.own.records.port(endpoint.port)) is None:
+        raise NotFound(f"port {endpoint.port} is gone", "start the container again")
+    return port
+
+
+def declared_backends(site: Site, plan: ContainerPlan) -> dict[str, Backend]:
+    """Return the backends that labels have given a container's ports, by their keys."""
+    records = site.own.records
+    found = {
+        (key := keys.backend(service, port.endpoint.port)): records.find(Backend, key)
+        for port in plan.ports
+        for service in records.values(keys.used.prefix(port.endpoint.port, Service.kind))
+    }
+    return {key: backend for key, backend in found.items() if backend and backend.declared}
+
+
+def pending_backends(site: Site, plan: ContainerPlan) -> dict[str, Pending]:
+    endings = tuple(f"/backend/{port.endpoint.port}" for port in plan.ports)
+    return {key: change for key, change in site.own.records.pending.items() if key.endswith(endings)}
+
+
+async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
+    """Give the replica a container's backends, and return the names of the services that it lacks."""
+    before = declared_backends(site, plan)
+    wanted: dict[str, Backend] = {}
+    unknown = []
+    for asked in plan.backends:
+        for settings, endpoints in _services(asked):
+            readiness = asked.member.readiness or Readiness.UNREADY
+            declared = Declaration(ports=settings.ports, health=settings.health, readiness=readiness)
+            backend = await _backend_in(site, settings.service or "", endpoints)
+            if backend is None:
+                unknown.append(settings.service or "")
+            elif all(other.service != backend.service for other in wanted.values()):
+                wanted[keys.backend(backend.service, backend.key)] = replace(backend, declared=declared)
+    differing = {key: each for key, each in wanted.items() if _essence(before.get(key)) != _essence(each)}
+    site.own.records.change({**dict.fromkeys(before.keys() - wanted.keys()), **differing})
+    return unknown
+
+
+def _essence(backend: Backend | None) -> object:
+    declared = None if backend is None else backend.declared
+    return declared and (declared.ports, declared.health, declared.readiness)
+
+
+def _services(asked: BackendPlan) -> Iterator[tuple[ContainerSettings, tuple[ContainerEndpoint, ...]]]:
+    """Yield each service to join, with the endpoints one of which joins it."""
+    if asked.settings.service is not None:
+        yield from ((asked.settings, (endpoint,)) for endpoint in asked.endpoints)
+    for name, text in asked.settings.of_features:
+        try:
+            own = labels.feature_label(name).services(text, asked.settings)
+        except Invalid:
+            own = [ContainerSettings()]  # The store's turn reports the label.
+        yield from ((settings, asked.endpoints) for settings in own)
+
+
+async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint, ...]) -> Backend | None:
+    """Return a backend of the service of that name, in the service's own network if possible."""
+    found: list[Backend] = []
+    for endpoint in endpoints if name else ():
+        with suppress(IntentError, Invalid):
+            port = port_of(site, endpoint)
+            if (service := await serving.find_service(site.own.intent(port.project), port, name)) is not None:
+                found.append(backend_spec.at_port(service, port, 0))
+                if service.network == port.network:
+                    return found[-1]
+    return next(iter(found), None)
+
+
+class StoredBackends:
+    """One attempt to give the store a container's backends, with their services and features."""
+
+    def __init__(self, site: Site, tasks: TaskServices | None) -> None:
+        self.refusals = Refusals()
+        self.joined: dict[tuple[str, str], str] = {}
+        """The id of the port by the ids of a member and of its service."""
+        self._site = site
+        self._tasks = tasks
+
+    async def write(self, owner: Member, plan: ContainerPlan) -> None:
+        """Raises StoreError, and what `tasks` raises."""
+        for asked in plan.backends:
+            for endpoint in asked.endpoints if asked.settings.service is not None else ():
+                published = asked.settings.published if endpoint == asked.endpoints[0] else ()
+                with self.refusals.noted(asked.member):
+                    await self._join(asked.member, endpoint, replace(asked.settings, published=published))
+            with self.refusals.noted(asked.member):
+                await self._apply_features(asked)
+        for endpoint in (port.endpoint for port in plan.ports):
+            if not any(port.is_closed for port in plan.ports):
+                with self.refusals.noted(owner):
+                    await self._join_virtual(owner, endpoint)
+            with self.refusals.noted(owner):
+                await serving.withdraw(self._site, port_of(self._site, endpoint), self._services_at(endpoint))
+
+    def _services_at(self, endpoint: ContainerEndpoint) -> set[str]:
+        return {service for (_, service), port in self.joined.items() if port == endpoint.port}
+
+    async def _apply_features(self, asked: BackendPlan) -> None:
+        """Apply the labels of features, in the project of the first endpoint."""
+        project = asked.endpoints[0].project
+        own = {port_of(self._site, each): each for each in asked.endpoints if each.project == project}
+
+        async def join(port: Port, settings: ContainerSettings) -> Service:
+            return await self._join(asked.member, own[port], settings)
+
+        for name, text in asked.settings.of_features:
+            await labels.feature_label(name).apply(
+                self._site.intent(project), text, asked.settings, [*own], join
+            )
+
+    async def _join(
+        self, member: Member, endpoint: ContainerEndpoint, settings: ContainerSettings
+    ) -> Service:
+        port = port_of(self._site, endpoint)
+        if member.swarm_service is not None and self._tasks is not None:
+            service = await self._tasks.labelled(endpoint, port, settings)
+        else:
+            service = await serving.service_for(self._site.intent(port.project), port, settings)
+        await self._serve(member, endpoint, service, settings)
+        return service
+
+    async def _join_virtual(self, task: Member, endpoint: ContainerEndpoint) -> None:
+        if task.swarm_service is not None and self._tasks is not None:
+            service = await self._tasks.virtual(endpoint, port_of(self._site, endpoint), task)
+            if service is not None:
+                await self._serve(task, endpoint, service, task.swarm_service)
+
+    async def _serve(
+        self, member: Member, endpoint: ContainerEndpoint, service: Service, settings: ContainerSettings
+    ) -> None:
+        if (member.id, service.id) in self.joined:
+            return  # It has joined already, or routers join two of its networks.
+        if service.id in self._services_at(endpoint):
+            raise Invalid(f"another container at its address is a backend of service {service.name!r}")
+        self.joined[member.id, service.id] = endpoint.port
+        port, readiness = port_of(self._site, endpoint), member.readiness or Readiness.UNREADY
+        await serving.serve(
+            self._site, port, service, settings, external=endpoint.external, readiness=readiness
+        )

@@ -1,0 +1,204 @@
+"""A container with all its endpoints, and what its names and labels mean for its ports. Pure.
+
+Docker, podman and CNI describe their containers by this record, and `reconciler.py` puts the plan in force.
+
+Rule 1: a label that is refused does not hinder the others, and every refusal is a problem in the status.
+Rule 2: a container is closed while its filter can't be built, because it would be open without one.
+Rule 3: the labels of a guest, which runs in the container's network namespace, apply to the same ports.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.frontends.engines import labels
+from plait.frontends.engines.domain_groups import group_name
+from plait.frontends.engines.labels import ContainerSettings
+from plait.intent import IntentError
+from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.names import not_found
+from plait.intent.ports.port_spec import MAX_ALIASES
+from plait.model.checks import Invalid
+from plait.model.policy import Group
+from plait.model.services import Readiness
+
+REFUSED = "can't have what it asks for"
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A container or one of its guests, with the settings in its labels.
+
+    `readiness` None: it does not run yet. `unknown_filter`: why its security groups are not known.
+    `swarm_service`: the name and the ports of the swarm's service that it is a task of.
+    """
+
+    id: str = ""
+    name: str
+    settings: ContainerSettings = ContainerSettings()
+    readiness: Readiness | None = Readiness.READY
+    unknown_filter: str = ""
+    problems: tuple[str, ...] = ()
+    swarm_service: ContainerSettings | None = None
+
+
+class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A container's place in one network. `engine_network`: the engine's own id of that network.
+
+    `names` None: the port keeps those that it was created with. `options` apply to this endpoint alone.
+    `external`: see `publishing.outside_of`.
+    """
+
+    port: str
+    project: str
+    network: str
+    engine_network: str = ""
+    names: tuple[str, ...] | None = None
+    options: ContainerSettings = ContainerSettings()
+    external: str | None = None
+    unknown_filter: str = ""
+
+
+class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """`members`: the container itself, and then its guests. The first endpoint publishes its labels' ports.
+
+    `workload`: see `Port`. `namespace`: the container is gone when this file is; "" if its engine says so.
+    """
+
+    id: str
+    members: tuple[Member, ...]
+    endpoints: tuple[ContainerEndpoint, ...] = ()
+    workload: str | None = None
+    namespace: str = ""
+
+
+class NetworkFacts(msgspec.Struct, frozen=True):
+    """The security groups of a network's project, and the DNS names of the network's services."""
+
+    project: str
+    groups: Sequence[Group]
+    services: Collection[str] = ()
+
+    def group_id(self, ref: str) -> str:
+        """Return the id of the group with this id, name or title. Raises NotFound."""
+        for field in ("id", "name", "title"):
+            if len(found := [group.id for group in self.groups if getattr(group, field) == ref]) == 1:
+                return found[0]
+        raise not_found(Group, self.project, ref)
+
+    def groups_asked(self, settings: ContainerSettings) -> set[str]:
+        """Return the ids of the groups that settings ask for. Raises NotFound."""
+        of_domains = [group_name(settings.domains)] if settings.domains else []
+        return {self.group_id(ref) for ref in (*settings.groups, *of_domains)}
+
+    def groups_naming(self, workload: str | None) -> set[str]:
+        return {group.id for group in self.groups if workload in group.containers}
+
+
+class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The desired state of one port. It is in `groups` (ids) besides those that an operator has added."""
+
+    endpoint: ContainerEndpoint
+    aliases: tuple[str, ...] | None
+    groups: frozenset[str]
+    labelled: frozenset[str]
+    is_closed: bool
+    published: tuple[PortNumber, ...] = ()
+
+
+class BackendPlan(msgspec.Struct, frozen=True):
+    """The services of `settings`, which `member` is to serve at these endpoints."""
+
+    member: Member
+    settings: ContainerSettings
+    endpoints: tuple[ContainerEndpoint, ...]
+
+
+class ContainerPlan(msgspec.Struct, frozen=True):
+    ports: tuple[PortPlan, ...]
+    backends: tuple[BackendPlan, ...]
+    problems: tuple[str, ...]
+
+
+def read_member(name: str, own: Mapping[str, str], of_service: Mapping[str, str]) -> Member:
+    """Read the labels of a container and of its swarm's service.
+
+    The groups of both filter it. Of other labels its own count first.
+    """
+    merged = {**of_service, **own}
+    problems = [f"{REFUSED}: {problem}" for problem in labels.without_effect(merged)]
+    try:
+        groups = (*labels.read_groups(own), *labels.read_groups(of_service))
+        settings = ContainerSettings(groups=groups, domains=labels.read_domains(own, of_service))
+    except Invalid as error:
+        return Member(name=name, unknown_filter=str(error), problems=tuple(problems))
+    try:
+        settings = replace(labels.read(merged), groups=groups, domains=settings.domains)
+    except Invalid as error:
+        problems.append(f"{REFUSED}: {error}")
+    return Member(name=name, settings=settings, problems=tuple(problems))
+
+
+def problem_of(member: Member, text: str) -> str:
+    return f"container {member.name!r} {text}"
+
+
+def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> ContainerPlan:
+    """Return the names, groups, backends, published ports and problems of a container."""
+    owner, endpoints = container.members[0], container.endpoints
+    problems = [problem_of(member, text) for member in container.members for text in member.problems]
+    ports = [_filtered(container, endpoint, networks[endpoint.network], problems) for endpoint in endpoints]
+    asked = [BackendPlan(member, member.settings, endpoints) for member in container.members]
+    asked += (BackendPlan(owner, endpoint.options, (endpoint,)) for endpoint in endpoints)
+    is_open = bool(ports) and not any(port.is_closed for port in ports)
+    asked = [each for each in asked if is_open and each.member.readiness is not None]
+    for index, port in enumerate(ports):
+        here = (each.settings for each in asked if each.endpoints[0] == port.endpoint)
+        numbers = (number for settings in here if settings.service is None for number in settings.published)
+        ports[index] = replace(port, published=tuple(numbers))
+    backends = (each for each in asked if each.settings.service or each.settings.of_features)
+    return ContainerPlan(tuple(ports), tuple(backends), tuple(dict.fromkeys(problems)))
+
+
+def common_groups(candidates: Iterable[tuple[Member, str | None]], network: NetworkFacts) -> set[str] | None:
+    """Return the groups of a container that is one of these members and workloads; None if unclear."""
+    asked = set[frozenset[str]]()
+    with suppress(IntentError):
+        for member, workload in candidates:
+            if member.unknown_filter:
+                return None
+            asked.add(frozenset(network.groups_asked(member.settings) | network.groups_naming(workload)))
+        return set[str]().union(*asked) if len(asked) <= 1 else None
+    return None
+
+
+def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSettings) -> tuple[str, ...]:
+    """Return a container's names without those of services, which keep theirs."""
+    taken = {*network.services, *((settings.service or "").lower() for settings in asked)}
+    return tuple(name for name in names if name.lower() not in taken)
+
+
+def _filtered(
+    container: Container, endpoint: ContainerEndpoint, network: NetworkFacts, problems: list[str]
+) -> PortPlan:
+    """Return a port's names and groups. If it is closed, `problems` gets the reason."""
+    options = replace(container.members[0], settings=endpoint.options, unknown_filter=endpoint.unknown_filter)
+    labelled, reason = set[str](), ""
+    for member in (options, *container.members):
+        try:
+            labelled |= network.groups_asked(member.settings)
+            reason = member.unknown_filter
+        except IntentError as error:
+            reason = str(error)
+        if reason:
+            problems.append(problem_of(member, f"is closed: {reason}"))
+            break
+    asked = (member.settings for member in container.members)
+    return PortPlan(
+        endpoint=endpoint,
+        aliases=None if endpoint.names is None else free_names(endpoint.names, network, *asked)[:MAX_ALIASES],
+        groups=frozenset(labelled | network.groups_naming(container.workload)),
+        labelled=frozenset(labelled),
+        is_closed=bool(reason),
+    )

@@ -1,0 +1,316 @@
+"""Puts the plans of this host's containers in force, for all engines.
+
+    an engine --put--> Container --plan--> the replica: groups, names, published ports, backends
+                                       +-> later, the store: services, HTTP routes, groups of domains
+
+The records are on disk, because podman and CNI describe a container only once. A container with a problem is
+reconciled again and again, because its cause may end without any event.
+"""
+
+import asyncio
+import os
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+import structlog
+from msgspec import DecodeError
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.agent.part import Part
+from plait.frontends.engines import backends, serving
+from plait.frontends.engines.backends import Refusals, StoredBackends, TaskServices, port_of
+from plait.frontends.engines.containers import (
+    Container,
+    ContainerPlan,
+    NetworkFacts,
+    PortPlan,
+    plan,
+    problem_of,
+)
+from plait.frontends.engines.domain_groups import groups_for
+from plait.frontends.http import HttpError
+from plait.intent import IntentError, Taken
+from plait.intent.closing import close, closed_group, named_groups, open_groups
+from plait.intent.ports.port_spec import PortSettings
+from plait.model.checks import Invalid
+from plait.model.entities import Port
+from plait.model.policy import CLOSED, Group
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.api import StoreError
+
+log = structlog.get_logger("plait.containers")
+
+_COMPONENT = "containers"
+_NOTES = "container"
+_AT_ONCE = 8
+
+
+@dataclass(slots=True)
+class _Tracked:
+    """A container with its last plan. `unknown`: the names of its services that the replica lacks."""
+
+    container: Container
+    plan: ContainerPlan = field(default_factory=lambda: ContainerPlan((), (), ()))
+    unknown: Collection[str] = ()
+    applying: asyncio.Lock = field(default_factory=asyncio.Lock)
+    storing: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class ContainerReconciler(Part):
+    """The containers of this host. Docker's plugin sets `tasks`."""
+
+    def __init__(self, site: Site) -> None:
+        self.tasks: TaskServices | None = None
+        self._site = site
+        self._own = site.own
+        self._records = site.own.records
+        self._tracked = {id: _Tracked(each) for id, each in self._records.notes(_NOTES, Container).items()}
+        self._problems: dict[tuple[str, str], str] = {}
+        """By a container's id and the step that has found them."""
+        self._due: dict[str, None] = {}
+        self._failed: set[str] = set()
+        self._is_due, self._has_failed = asyncio.Event(), asyncio.Event()
+        self._records.watchers.append(self._records_changed)
+
+    @property
+    def containers(self) -> dict[str, Container]:
+        return {id: tracked.container for id, tracked in self._tracked.items()}
+
+    def facts(self, project: str, network: str) -> NetworkFacts:
+        """Return what the replica knows of a network (an id)."""
+        ids = self._records.values(keys.name.prefix(Group.kind, project)).values()
+        groups = (self._records.find(Group, keys.group(id.decode())) for id in ids)
+        services = b" ".join(self._records.values(keys.service_on_network.prefix(network)).values())
+        return NetworkFacts(project, list(filter(None, groups)), services.decode().split())
+
+    async def put(self, container: Container) -> Refusals:
+        """Replace a container's record, and apply it in the replica. Return the refusals there."""
+        tracked = self._set(container)
+        refusals = await self._apply(tracked, may_rename=True)
+        self._reconcile_later(container.id)
+        return refusals
+
+    def forget(self, id: str) -> None:
+        """Drop a container that has ended."""
+        self._tracked.pop(id, None)
+        self._records.note(_NOTES, id, None)
+        self.report(id, "replica", ())
+        self.report(id, "store", ())
+
+    def forget_port(self, port: str) -> None:
+        """Drop an endpoint that its engine has removed."""
+        for container in self.containers.values():
+            others = tuple(endpoint for endpoint in container.endpoints if endpoint.port != port)
+            if others != container.endpoints and others:
+                self._set(replace(container, endpoints=others))
+            elif others != container.endpoints:
+                self.forget(container.id)
+
+    def report(self, id: str, source: str, problems: Collection[str]) -> None:
+        """Replace the problems that one source has found with a container, in the host's status."""
+        if self._problems.get((id, source), "") == (text := "; ".join(problems)):
+            return
+        if text:
+            log.warning("container has a problem", reason=text)
+            self._problems[id, source] = text
+        else:
+            del self._problems[id, source]
+        self._site.engine.components.set(_COMPONENT, "; ".join(self._problems.values()) or "ok")
+
+    def lacks_services(self, id: str) -> bool:
+        """Whether a container's labels name a service that only the store can create."""
+        return id in self._tracked and bool(self._tracked[id].unknown)
+
+    def _set(self, container: Container) -> _Tracked:
+        tracked = self._tracked.setdefault(container.id, _Tracked(container))
+        tracked.container = container
+        self._records.note(_NOTES, container.id, container)
+        return tracked
+
+    # -- the replica
+
+    async def _apply(self, tracked: _Tracked, *, may_rename: bool = False) -> Refusals:
+        async with tracked.applying:
+            container, refusals = tracked.container, Refusals()
+            owner = container.members[0]
+            present = tuple(each for each in container.endpoints if self._records.port(each.port))
+            networks = {each.network: self.facts(each.project, each.network) for each in present}
+            wanted = plan(replace(container, endpoints=present), networks)
+            problems = list(wanted.problems)
+            for endpoint in set(container.endpoints).difference(present):
+                if not container.namespace:
+                    continue  # Docker is asked whether it still runs.
+                reason = self._own.lost.get(endpoint.port, "it was deleted")
+                problems.append(problem_of(owner, f"runs without its port, because {reason}: restart it"))
+            for port in wanted.ports:
+                with refusals.noted(owner):
+                    if reason := await self._filter(port):
+                        problems.append(problem_of(owner, f"is closed: {reason}"))
+                        closed = (replace(each, is_closed=True, published=()) for each in wanted.ports)
+                        wanted = replace(wanted, ports=tuple(closed), backends=())
+            for port in wanted.ports:
+                with refusals.noted(owner):
+                    await self._set_names(port, container.workload, may_rename=may_rename)
+            # A published port leaves its former endpoint before it comes to the first one.
+            for port in reversed(wanted.ports):
+                with refusals.noted(owner):
+                    at = port_of(self._site, port.endpoint)
+                    await serving.publish(self._site, at, port.published, port.endpoint.external)
+            tracked.plan = wanted
+            if owner.swarm_service is None:
+                tracked.unknown = await backends.join_known_services(self._site, wanted)
+            self._conclude(tracked, container, "replica", [*problems, *refusals])
+            return refusals
+
+    async def _filter(self, wanted: PortPlan) -> str:
+        """Give a port its groups, or close it. Return the reason if the groups were refused."""
+        port = port_of(self._site, wanted.endpoint)
+        intent, reason = self._own.intent(port.project), ""
+        if not wanted.is_closed:
+            try:
+                if (groups := wanted.groups.union(await open_groups(intent, port))) != {*named_groups(port)}:
+                    await intent.ports.set(port.id, groups=tuple(sorted(groups)))
+                return ""
+            except (IntentError, Invalid) as error:
+                reason = str(error)
+        try:
+            await self._own.ensure(port.project, closed_group)
+            await close(intent, port_of(self._site, wanted.endpoint), restored=wanted.groups)
+        except StoreError:
+            self._own.lose(port, "its filter is unknown, and the store was unavailable to close it")
+        return reason
+
+    async def _set_names(self, wanted: PortPlan, workload: str | None, *, may_rename: bool) -> None:
+        """The first alias is also the port's name, if no other port of the project has it.
+
+        Only the store knows that, so the name is tried once for each change of the container.
+        """
+        port = port_of(self._site, wanted.endpoint)
+        ports, aliases = self._own.intent(port.project).ports, wanted.aliases
+        if aliases is None:
+            return
+        labelled = tuple(sorted(wanted.labelled.union(port.labelled)))
+        settings = PortSettings(aliases=aliases, workload=workload, labelled=labelled)
+        if aliases and port.name != aliases[0] and (may_rename or not port.aliases):
+            with suppress(Taken, Invalid):
+                await ports.set(port.id, **settings | {"name": aliases[0]})
+                return
+        if any(getattr(port, name) != value for name, value in settings.items()):
+            await ports.set(port.id, **settings)
+
+    # -- the store
+
+    async def store(self, id: str) -> Refusals:
+        """Give the store the parts of a container that all hosts share. Raises as `StoredBackends.write`."""
+        if (tracked := self._tracked.get(id)) is None:
+            return Refusals()
+        try:
+            return await self._store(tracked)
+        finally:
+            self._is_due.set()  # It may have become due again meanwhile.
+
+    async def _store(self, tracked: _Tracked) -> Refusals:
+        async with tracked.storing:
+            container, stored = tracked.container, StoredBackends(self._site, self.tasks)
+            owner = container.members[0]
+            await self._apply(tracked)
+            for endpoint in container.endpoints:
+                for settings in (endpoint.options, *(member.settings for member in container.members)):
+                    if settings.domains:
+                        with stored.refusals.noted(owner):
+                            await self._own.ensure(
+                                endpoint.project, partial(groups_for, destinations=settings.domains)
+                            )
+                        await self._apply(tracked)
+            wanted, pending = tracked.plan, backends.pending_backends(self._site, tracked.plan)
+            if wanted.backends or pending or owner.swarm_service:
+                await self._own.write()
+                await stored.write(owner, wanted)
+                await self._own.replica.complete()
+                self._records.settle(pending)
+            self._conclude(tracked, container, "store", stored.refusals)
+            return stored.refusals
+
+    def _conclude(self, tracked: _Tracked, applied: Container, step: str, problems: Collection[str]) -> None:
+        """Report the outcome of a step, unless the container has changed or ended meanwhile."""
+        if self._tracked.get(applied.id) is tracked and tracked.container == applied:
+            self.report(applied.id, step, problems)
+        if problems:
+            self._retry_later(applied.id)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await self._site.engine.gate.opened()
+        await self._own.replica.ready.wait()
+        for id in self._tracked:
+            self._reconcile_later(id)
+        async with asyncio.TaskGroup() as group:
+            for _ in range(_AT_ONCE):
+                group.create_task(self._work())
+            retry = Retry()
+            while await self._has_failed.wait():
+                await retry.pause()
+                self._has_failed.clear()
+                while self._failed:
+                    self._reconcile_later(self._failed.pop())
+
+    async def _work(self) -> None:
+        while await self._is_due.wait():
+            id = next(
+                (id for id in self._due if id not in self._tracked or not self._tracked[id].storing.locked()),
+                None,
+            )
+            if id is None:
+                self._is_due.clear()
+                continue
+            del self._due[id]
+            if (tracked := self._tracked.get(id)) is not None:
+                await self._reconcile(tracked)
+            await asyncio.sleep(0)
+
+    async def _reconcile(self, tracked: _Tracked) -> None:
+        container = tracked.container
+        if container.namespace and not os.path.exists(container.namespace):
+            self.forget(container.id)
+            return
+        try:
+            await self.store(container.id)
+        except (StoreError, OSError, HttpError, DecodeError):
+            waits = (f"waits for the store, which has to create service {name!r}" for name in tracked.unknown)
+            self._conclude(tracked, container, "store", {problem_of(container.members[0], t) for t in waits})
+            self._retry_later(container.id)
+
+    def _reconcile_later(self, id: str) -> None:
+        self._due[id] = None
+        self._is_due.set()
+
+    def _retry_later(self, id: str) -> None:
+        self._failed.add(id)
+        self._has_failed.set()
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        """Reconcile the containers that a group names now, whose service has changed, or that lost a port."""
+        records, ports = self._records, set[str]()
+        for key in changed:
+            match key.removeprefix(keys.ROOT).split("/"):
+                case ["bound", _, id]:
+                    # The writer closes a port whose group was deleted, although its labels may not need that.
+                    port = records.find(Port, key)
+                    if port is None or (key in records.pending and self._is_closed(port)):
+                        ports.add(id)
+                case ["service", id, "info"]:
+                    ports.update(records.values(keys.backend.prefix(id)))
+                case ["group", id, "info"] if (group := records.find(Group, key)) is not None:
+                    named = (t for t in self._tracked.values() if t.container.workload in group.containers)
+                    ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
+        for id, container in self.containers.items() if ports else ():
+            if any(endpoint.port in ports for endpoint in container.endpoints):
+                self._reconcile_later(id)
+
+    def _is_closed(self, port: Port) -> bool:
+        closed = self._records.items.get(keys.name(Group.kind, port.project, CLOSED))
+        return closed is not None and closed.value.decode() in port.groups
