@@ -233,16 +233,17 @@ class Overview(msgspec.Struct, frozen=True):
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
     shared = SharedReads(store)
-    (holding, known, (floating, published), of_admission, reported), of_features = await asyncio.gather(
+    (holding, known, snapshots, of_admission, reported), of_features = await asyncio.gather(
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
-            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS]),
+            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED]),
             admission_problems(shared),
             reported_problems(shared),
         ),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
+    floating, published, admitted = snapshots
     held = {each.host: each for each in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         each.host.name: each for each in known
@@ -260,13 +261,12 @@ async def overview(store: Store) -> Overview:
         published=len(published.items),
         of_features=tuple(each for found in of_features for each in found),
         others=(*sorted(of_objects, key=_order), *of_admission, *reported),
-        copies=await _copies(shared, known),
+        copies=await _copies(shared, known, list(readable(Admission, admitted.items))),
     )
 
 
-async def _copies(store: Store, hosts: Iterable[HostState]) -> tuple[str, ...]:
+async def _copies(store: Store, hosts: Iterable[HostState], members: list[Admission]) -> tuple[str, ...]:
     """Return the managers, and the running hosts that keep a standby copy."""
-    members = list(readable(Admission, (await store.snapshot(keys.ADMITTED)).items))
     reports = (await store.snapshot(keys.HOST_REPORTS)).items if members else {}
     keepers = {each.host.name for each in hosts if each.health and keys.standby(each.host.name) in reports}
     return tuple(sorted(each.host for each in members if each.is_manager or each.host in keepers))
