@@ -24,7 +24,9 @@ def ends(network: MakeNetwork, endpoint: MakeEndpoint) -> list[Endpoint]:
     return [endpoint(of, host) for host in (AGENT, AGENT, "h2", "h3")]
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize(
+    "number", [signal.SIGKILL, signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.slow)]
+)
 def test_an_agent_that_ends_and_starts_again_loses_no_packet_and_sends_no_flow_mod(
     lab: Lab, ends: list[Endpoint], number: signal.Signals
 ) -> None:
