@@ -80,12 +80,12 @@ def test_a_packet_that_the_underlay_loses_is_found_where_the_store_sees_no_fault
     switch = lab.host("h2").switch
     if lab.host("h2").ask("status")["fast_path"]["state"] != "on":
         pytest.skip("tunnels of the kernel's datapath pass no bridge that could drop them")
-    switch.ofctl("add-flow", "br-ex", "priority=9,udp,actions=drop")
+    switch.ofctl("add-flow", "br-mesh", "priority=9,udp,actions=drop")
     try:
         switch.appctl("revalidator/purge")
         code, out = trace(lab, "free-1 free-2")
     finally:
-        switch.ofctl("del-flows", "br-ex", "udp")
+        switch.ofctl("del-flows", "br-mesh", "udp")
         switch.appctl("revalidator/purge")
     assert code == 4
     assert out.splitlines()[:3] == [
