@@ -171,7 +171,7 @@ class DockerNetworks:
         if found is not None:
             return found
         raise NotFound(
-            f"pool {id!r} belongs to no network of Plait's",
+            f"pool {id!r} stands for no network of Plait's",
             "'docker network rm' it, and create it with both '--driver plait' and '--ipam-driver plait'",
         )
 
