@@ -4,6 +4,7 @@
 
 recovery_trials() {
     a_cluster_begins_beside_another_etcd
+    a_member_reboots_without_its_manager
     the_only_manager_is_destroyed
     the_manager_returns_from_a_snapshot
     two_of_three_managers_are_lost
@@ -108,6 +109,20 @@ a_cluster_begins_beside_another_etcd() {
     on h1 <<<'grep -x -- -500 /proc/$(systemctl show -P MainPID plait-etcd)/oom_score_adj ||
         systemctl show plait-etcd | grep -x OOMScoreAdjust=-500'
     refused h2 'plait cluster recover' 'needs no recovery'
+}
+
+a_member_reboots_without_its_manager() {
+    say "h2 loses its power while h1 is off, and its containers return"
+    cut_power h1
+    cut_power h2
+    boot h2
+    eventually h2 'docker exec two sh -c :'
+    on h2 <<<'docker run -d --name late --network web nginx'
+    eventually h2 'docker exec late ping -c 1 -W 1 two'
+    eventually h3 "ip netns exec web-h3 ping -c 1 -W 1 $(address_of_container h2 late)"
+    boot h1
+    eventually h1 'plait port show late'
+    on h2 <<<'docker rm -f late; plait status --wait 90; plait audit'
 }
 
 the_only_manager_is_destroyed() {
