@@ -113,7 +113,10 @@ def test_labels_of_a_guest_apply_to_the_container_whose_network_it_shares(
     wait_until(lambda: "'guarded' is closed" in problems(lab, "h1"), "the status names the guest")
     locked = lab.frontend.run(lambda intent: intent.groups.create("locked")).id
     wait_until(lambda: problems(lab, "h1") == "ok", "the group is found")
-    assert lab.frontend.run(lambda intent: intent.ports.get("pod")).groups == (locked,)
+    wait_until(
+        lambda: lab.frontend.run(lambda intent: intent.ports.get("pod")).groups == (locked,),
+        "the store has it",
+    )
     wait_until(lambda: not pings(h1, "client", pod), "the group filters the shared port")
 
     for command in ("group member add locked client", "port set client --group locked"):
