@@ -198,17 +198,22 @@ def start(files: Files, text: str) -> None:
     if is_own:
         _remove_unit(files)
         services.add_user(_USER)
-        services.define(services.ETCD, _unit(files))
+        services.define(services.ETCD, own_unit(files))
     else:
         services.disable(services.DEBIANS_ETCD)
-        services.override(services.DEBIANS_ETCD, _DROP_IN.format(settings=files.etcd_settings))
+        services.override(services.DEBIANS_ETCD, drop_in(files))
     shutil.chown(files.server.key, _USER if is_own else "etcd")
     write(files.etcd_settings, text.encode())
     services.enable(service(files))
 
 
-def _unit(files: Files) -> str:
+def own_unit(files: Files) -> str:
     return _UNIT.format(program=program(), settings=files.etcd_settings, user=_USER)
+
+
+def drop_in(files: Files) -> str:
+    """Return the additions to Debian's unit."""
+    return _DROP_IN.format(settings=files.etcd_settings)
 
 
 def _remove_unit(files: Files) -> None:
@@ -220,12 +225,12 @@ def update_unit(files: Files) -> None:
     """Replace the unit or drop-in of an earlier version. A running etcd is not restarted."""
     if not files.etcd_settings.exists():
         return
-    unit, drop_in = service(files), _DROP_IN.format(settings=files.etcd_settings)
+    unit = service(files)
     if unit == services.ETCD:
-        if services.define(unit, _unit(files)):
+        if services.define(unit, own_unit(files)):
             services.start_if_failed(unit)
-    elif services.is_overridden_otherwise(unit, drop_in):
-        services.override(unit, drop_in)
+    elif services.is_overridden_otherwise(unit, drop_in(files)):
+        services.override(unit, drop_in(files))
         services.start_if_failed(unit)
 
 

@@ -55,8 +55,10 @@ def test_the_agent_may_send_the_switch_the_beginnings_of_connections() -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
-def test_debians_units_with_our_drop_ins_wait_for_the_address_and_have_no_cycle(tmp_path: Path) -> None:
-    drop_ins = {"etcd": etcd.unit(Files()), "ovs-vswitchd": (PACKAGING / "ovs-vswitchd.conf").read_text()}
+@pytest.mark.parametrize("store", ["plait-etcd.service", "etcd.service"])
+def test_the_units_and_drop_ins_wait_for_the_address_and_have_no_cycle(tmp_path: Path, store: str) -> None:
+    (tmp_path / "plait-etcd.service").write_text(etcd.own_unit(Files()))
+    drop_ins = {"etcd": etcd.drop_in(Files()), "ovs-vswitchd": (PACKAGING / "ovs-vswitchd.conf").read_text()}
     for name, text in drop_ins.items():
         if not Path(f"/lib/systemd/system/{name}.service").exists():
             pytest.skip(f"needs Debian's {name}.service")
@@ -64,7 +66,7 @@ def test_debians_units_with_our_drop_ins_wait_for_the_address_and_have_no_cycle(
         (tmp_path / f"{name}.service.d/plait.conf").write_text(text)
     for unit in PACKAGING.glob("plait-*.*"):
         (tmp_path / unit.name).write_text(unit.read_text().replace("/usr/bin/plait", "/bin/true"))
-    wanted = "etcd.service plait-agent.service plait-manager.service docker.service"
+    wanted = f"{store} plait-agent.service plait-manager.service docker.service"
     (tmp_path / "boot.target").write_text(f"[Unit]\nWants={wanted}\n")
 
     def verify(level: str, *units: str) -> str:
@@ -73,8 +75,8 @@ def test_debians_units_with_our_drop_ins_wait_for_the_address_and_have_no_cycle(
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
         return done.stdout + done.stderr
 
-    assert verify("info", "boot.target", "etcd.service", "ovs-vswitchd.service") == ""
-    loaded = verify("debug", "etcd.service")
+    assert verify("info", "boot.target", store, "ovs-vswitchd.service") == ""
+    loaded = verify("debug", store)
     for setting in (
         "After: network-online.target",
         "Before: plait-agent.service",
