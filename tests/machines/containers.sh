@@ -6,7 +6,7 @@ hosts="h1 h2 h3 h4"
 needs="systemd-nspawn:systemd-container"
 slower=1
 
-cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/plait-$1"; }
+cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/$run-$1"; }
 
 init_of() { cat "$(cgroup_of "$1")/payload/init.scope/cgroup.procs"; }
 
@@ -14,7 +14,7 @@ create() { # $1: host
     local release=bookworm address=("$(address_of "$1")" 192.0.2.1)
     [ "$1" != h4 ] || release=${NEWER:-trixie}
     [ "$1" != h3 ] || address=(10.77.0.2 10.77.0.1)
-    build_base $release
+    in_turn build_base $release
     cp -a "$cache/$release" "$place/$1"
     prepare "$1" "$place/$1"
     static_address eth1 "${address[@]}" >"$place/$1/etc/network/interfaces.d/eth1"
@@ -24,9 +24,9 @@ create() { # $1: host
 connect() { # $1: host
     local bridge=switch
     [ "$1" != h3 ] || bridge=home
-    ip netns add "plait-$1"
-    on_wire ip link add "$1" type veth peer name eth1 address "$(mac_of "$1")" netns "plait-$1"
-    ip netns exec "plait-$1" ethtool -K eth1 tx off >/dev/null
+    ip netns add "$run-$1"
+    on_wire ip link add "$1" type veth peer name eth1 address "$(mac_of "$1")" netns "$run-$1"
+    ip netns exec "$run-$1" ethtool -K eth1 tx off >/dev/null
     plug_in "$1" $bridge
 }
 
@@ -35,8 +35,8 @@ power_on() { # $1: host; the status 133 asks for a reboot
     # shellcheck disable=SC2016
     in_background "$1" env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network \
         sh -c 'echo $$ >"$0/cgroup.procs"; while "$@"; [ $? = 133 ]; do :; done' "$(cgroup_of "$1")" \
-        systemd-nspawn --quiet --boot --directory="$place/$1" --machine="$1" --register=no --keep-unit \
-        --network-namespace-path="/run/netns/plait-$1" --bind=/dev/net/tun --capability=all \
+        systemd-nspawn --quiet --boot --directory="$place/$1" --machine="$run-$1" --register=no --keep-unit \
+        --network-namespace-path="/run/netns/$run-$1" --bind=/dev/net/tun --capability=all \
         --system-call-filter="add_key keyctl bpf pidfd_getfd" --console=read-only --resolv-conf=off \
         --timezone=off --link-journal=no
 }
@@ -51,10 +51,10 @@ remove() { # $1: host
     local made
     power_off "$1"
     # systemd-nspawn makes a second cgroup where the machine has the old hierarchy, too.
-    for made in "$(cgroup_of "$1")" "/sys/fs/cgroup/systemd/plait-$1"; do
+    for made in "$(cgroup_of "$1")" "/sys/fs/cgroup/systemd/$run-$1"; do
         [ ! -e "$made" ] || find "$made" -depth -type d -exec rmdir {} +
     done
-    [ ! -e "/run/netns/plait-$1" ] || ip netns del "plait-$1"
+    [ ! -e "/run/netns/$run-$1" ] || ip netns del "$run-$1"
 }
 
 on() { # Run standard input on a host, as root.

@@ -14,6 +14,8 @@ offered="docker.io etcd-server etcd-client wireguard-tools openvswitch-switch py
 
 recipe() { declare -f build_base build_bootable && echo "$offered"; }
 
+in_turn() { (flock 7 && "$@" 7<&-) 7<"$cache"; } # Run a build while no other checkout builds in the cache.
+
 is_built() { recipe | cmp -s - "$1.ready"; }
 
 build_base() { # $1: release; a minimal server without Plait's dependencies

@@ -22,7 +22,7 @@ release_of() { [ "$1" = h2 ] && echo bookworm || echo trixie; }
 create() { # $1: host
     local root=$place/$1.root system
     system=$cache/$(release_of "$1")-bootable
-    build_bootable "$(release_of "$1")"
+    in_turn build_bootable "$(release_of "$1")"
     cp -a "$system" "$root"
     prepare "$1" "$root"
     # A power cut must find dpkg's files as a user's would be.

@@ -6,8 +6,8 @@
 #
 # The switch drops all frames of a host but those with its one MAC and its one address.
 
-wire=plait-$kind-wire
-far=plait-$kind-far
+wire=$run-wire
+far=$run-far
 
 on_wire() { ip netns exec "$wire" "$@"; }
 
