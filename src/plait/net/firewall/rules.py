@@ -6,7 +6,7 @@ Source: iptables-extensions(8), nft(8).
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from ipaddress import ip_address, ip_network
@@ -25,6 +25,9 @@ _NO_CONDITION = re.compile(
     r"^-A \S+|-m (udp|tcp|multiport|conntrack|state|comment|addrtype)\b|(?<!! )--dst-type LOCAL"
     r"|\bcounter( packets \d+ bytes \d+)?|\blog( level \w+)?"
 )
+
+_Devices = tuple[str | None, str | None]
+"""The devices of a packet's arrival and departure: "" for none, None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,14 +51,24 @@ class Drop(NamedTuple):
 
     @property
     def is_outgoing(self) -> bool:
-        return _OUTGOING[self.base.hook]
+        return _OUTGOING.get(self.base.hook, False)
 
 
 def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Drop]:
     """Yield a drop for each hook's chain that refuses the packet, on ingress or on egress."""
+    ways = {False: (packet.device, ""), True: ("", packet.device)}
+    return _drops(tables, packet, {hook: ways[is_outgoing] for hook, is_outgoing in _OUTGOING.items()})
+
+
+def forward_drops(tables: Iterable[Table], packet: Packet, departure: str) -> Iterator[Drop]:
+    """Yield a drop for each chain that refuses to forward the packet from its device to `departure`."""
+    return _drops(tables, packet, {"forward": (packet.device, departure)})
+
+
+def _drops(tables: Iterable[Table], packet: Packet, hooks: Mapping[str, _Devices]) -> Iterator[Drop]:
     for table in (each for each in tables if packet.version in each.versions):
-        for base in (each for each in table.chains.values() if each.hook in _OUTGOING):
-            decided = _decide(table, base, packet, is_outgoing=_OUTGOING[base.hook])
+        for base in (each for each in table.chains.values() if each.hook in hooks):
+            decided = _decide(table, base, packet, devices=hooks[base.hook])
             if decided is None and base.default_drop:
                 yield Drop(table, base, base, base.default_drop)
             elif decided is not None and decided.verdict != "accept":
@@ -69,17 +82,17 @@ class _Decision(NamedTuple):
 
 
 def _decide(
-    table: Table, chain: Chain, packet: Packet, *, is_outgoing: bool, depth: int = 0
+    table: Table, chain: Chain, packet: Packet, *, devices: _Devices, depth: int = 0
 ) -> _Decision | None:
     """Return the rule that accepts, drops or rejects the packet; None if the chain returns it."""
     for rule in chain.rules if depth < _DEEPEST else ():
         text = _COMMENT.sub("", rule)
         found = _VERDICT.search(text)
-        if found is None or not _applies(text[: found.start()], packet, is_outgoing=is_outgoing):
+        if found is None or not _applies(text[: found.start()], packet, devices=devices):
             continue
         target = found[2] or found[3]
         if found[1] and target in table.chains:
-            inner = _decide(table, table.chains[target], packet, is_outgoing=is_outgoing, depth=depth + 1)
+            inner = _decide(table, table.chains[target], packet, devices=devices, depth=depth + 1)
             if inner is not None or found[1] in ("-g", "goto"):
                 return inner
         elif target.lower() == "return":
@@ -89,8 +102,8 @@ def _decide(
     return None
 
 
-def _applies(conditions: str, packet: Packet, *, is_outgoing: bool) -> bool:
-    arrival, departure = ("", packet.device) if is_outgoing else (packet.device, "")
+def _applies(conditions: str, packet: Packet, *, devices: _Devices) -> bool:
+    arrival, departure = devices
     tests: tuple[tuple[str, str, Callable[[str], bool | None]], ...] = (
         ("-i", "(?:meta )?iif(?:name)?", lambda value: _is_device(arrival, value)),
         ("-o", "(?:meta )?oif(?:name)?", lambda value: _is_device(departure, value)),
