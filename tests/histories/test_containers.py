@@ -23,14 +23,18 @@ from plait.frontends.engines.containers import Container, ContainerEndpoint, rea
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.intent import Full, Intent, IntentError, PortSpec, Taken, audit, egress
 from plait.intent.closing import closed_group
+from plait.intent.commit import spares
 from plait.manifest.applying import Applier
 from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
 from plait.model.codec import encode
-from plait.model.services import Backend
+from plait.model.entities import Network, Port
+from plait.model.external import Publication
+from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
 from plait.store.api import Put, StoreError, StoreUnavailable
 from plait.store.identity import StoreIdentity
+from plait.store.kinds import object_at
 from plait.store.memory import MemoryStore
 from plait.store.reads import portions, read_below
 
@@ -159,6 +163,14 @@ async def restored(backup, hosts):
     return Intent(store)
 
 
+def holders(snapshot):
+    """Return the host, or else the port, that holds each address."""
+    bound = (key.split("/")[-2:] for key in snapshot.items if key.startswith(keys.BOUND))
+    hosts = {port.encode(): spares.owner(host) for host, port in bound}
+    claims = {key: item.value for key, item in snapshot.items.items() if key.startswith(keys.ADDRESSES)}
+    return {key.rpartition("/")[2]: hosts.get(owner, owner) for key, owner in claims.items()}
+
+
 def doubled(hosts, others):
     ports = [*(port for host in hosts for port, _ in host.ports()), *others]
     return [
@@ -170,7 +182,7 @@ async def history(seed):
     chance = random.Random(seed)
     async with cluster() as (intent, *hosts):
         filters = {"jail": (await intent.groups.get("jail")).id, "missing": await closed_group(intent)}
-        backup, was_restored, machines = await intent.store.snapshot(keys.ROOT), False, []
+        backup, undone, machines = await intent.store.snapshot(keys.ROOT), set(), []
         for _ in range(20):
             host, name = chance.choice(hosts), chance.choice("abcd")
             address = chance.choice((None, None, f"10.0.0.{chance.randrange(2, 20)}"))
@@ -203,13 +215,18 @@ async def history(seed):
                             )
                         )
                 case "backup" if seed % 3 == 0 and chance.random() < 0.6:
-                    intent, was_restored = await restored(backup, hosts), True
+                    former, intent = intent, await restored(backup, hosts)
+                    changed = (
+                        holders(backup).items() ^ holders(await former.store.snapshot(keys.ROOT)).items()
+                    )
+                    undone |= {address for address, _ in changed}
+                    machines = [port for port in await intent.ports.list() if port.host is None]
                 case "backup":
                     backup = await intent.store.snapshot(keys.ROOT)
             host.sweep()
             await asyncio.sleep(chance.choice((0, 0.03, 0.07, 0.5)))
-            # A restored store has lost claims, so it may give an address away before its host is back.
-            assert was_restored or not doubled(hosts, machines)
+            # A host that is cut off can't learn that a restore has given its address to the former holder.
+            assert undone.issuperset(doubled(hosts, machines))
             for port, labels in host.ports():
                 assert "plait.groups" not in labels or filters[labels["plait.groups"]] in port.groups
         for _ in range(4):
@@ -217,13 +234,17 @@ async def history(seed):
                 host.link.find()
                 host.sweep()
             await asyncio.sleep(4)
-        await check_healed(intent, hosts, may_lose=was_restored)
+        await check_healed(intent, hosts, may_lose=bool(undone))
+        assert not doubled(hosts, machines)
 
 
 async def check_healed(intent, hosts, *, may_lose=False):
     assert await audit(intent.store) == []
     for host in hosts:
         assert host.own.records.pending == {}
+        written = {object_at(key) for call, key in host.link.asked if call == "commit"}
+        of_new_services = {Service, Network} if Service in written else set()
+        assert written - of_new_services <= {None, Port, Publication, Backend, BackendHealth}, "no policy"
         assert set(await intent.ports.list(host=host.name)) == {port for port, _ in host.ports()}
         portless = {id for id, _ in host.containers.values()} - {port.id for port, _ in host.ports()}
         assert portless <= ({*host.lost, *host.own.lost} if may_lose else set())

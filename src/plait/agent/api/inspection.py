@@ -90,6 +90,7 @@ class Inspection(Part):
             "groups": len(self._engine.compiler.groups),
             "meters": len(self._engine.compiler.meters),
             "pending": switch.pending + self._engine.behind + self._switch.is_cache_stale,
+            "unstored": len(self._driver.own.records.pending),
             "refused": len(switch.refusals),
             "sent": self._switch.sent,
             "repaired": self._driver.parts.get(FlowProgramming).repaired,

@@ -114,6 +114,7 @@ class ContainerFollower:
                 else:
                     await self._report_silence(error)
             self._starting.has_started = False
+            self._endpoints.may_have_leftovers = True
             self._networks.settle()
             self._signals.clear()  # Events are missed, so their containers may start again.
 
@@ -222,6 +223,7 @@ class ContainerFollower:
             if key not in living:
                 await self._endpoints.detach(key)
                 log.info("leftover of Docker removed", attachment=key)
+        self._endpoints.may_have_leftovers = False
         faults, leaks = self._site.engine.faults, []
         for docker in dockers:
             if docker.id not in known and not self._networks.is_young(docker.id):

@@ -77,6 +77,8 @@ class DockerEndpoints:
     def __init__(
         self, site: Site, attachments: Attachments, networks: DockerNetworks, starting: StartingContainers
     ) -> None:
+        self.may_have_leftovers = True
+        """Docker's calls may have been lost, and its containers have not been inspected since."""
         self._site = site
         self._attachments = attachments
         self._networks = networks

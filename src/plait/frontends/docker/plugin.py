@@ -44,7 +44,7 @@ from plait.frontends.docker.protocol import (
     refusal,
 )
 from plait.frontends.docker.published import publish, refuse_taken, unpublish
-from plait.frontends.docker.refused import PROMISE, RefusedContainers
+from plait.frontends.docker.refused import RefusedContainers
 from plait.frontends.docker.service_labels import ServiceLabels
 from plait.frontends.docker.starting import (
     StartingContainers,
@@ -100,7 +100,7 @@ class DockerPlugin(Part):
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine)
-        self._refused = RefusedContainers(site, self._engine, self._reconciler)
+        self._refused = RefusedContainers(site, self._engine, self._reconciler, self.endpoints)
         self._reconciler.tasks = swarm.SwarmServices(site, self._engine, self.networks)
         self._containers = ContainerFollower(
             site, attachments, self.networks, self.endpoints, self.service_labels, self._starting
@@ -173,10 +173,7 @@ class DockerPlugin(Part):
             kind, call = self._calls[path]
             reply = await call(decode(kind, path, body))
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
-            reason = str(error)
-            if path in _OF_STARTS:
-                reason += f"; {PROMISE}" if isinstance(error, StoreError) else ""
-                self._refused.note(reason)
+            reason = self._refused.note(error) if path in _OF_STARTS else str(error)
             log.info("refused", call=path[1:], reason=reason)
             reply = refusal(path, reason)
         except Exception:

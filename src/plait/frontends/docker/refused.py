@@ -2,7 +2,8 @@
 
 Docker restarts a container that has ended, but gives up after one refused start, and sends no event. So such
 a container is a problem in the status until it runs or is removed. If it lacked only the store, for an
-address that the host does not hold, the agent starts it when the store is back.
+address that the host does not hold, the agent starts it when the store is back. After a crash, its own former
+endpoint may still have its address or published port; the agent starts it once leftovers are removed.
 """
 
 import asyncio
@@ -12,9 +13,11 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
+from plait.frontends.docker.endpoints import DockerEndpoints
 from plait.frontends.docker.engine import Container, DockerEngine
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.http import HttpError
+from plait.intent import Full, Taken
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
@@ -23,6 +26,7 @@ log = structlog.get_logger("plait.docker")
 
 PROMISE = "Plait starts it when the store is back, if it is to restart"
 """Ends the reason of a start that was refused for want of the store."""
+_AFTER_LEFTOVERS = "Plait tries again when it has removed leftover endpoints, if it is to restart"
 _NOTES, _SOURCE = "refusals", "start"
 _REMEMBERED = 64
 
@@ -30,7 +34,10 @@ _REMEMBERED = 64
 class RefusedContainers:
     """Finds containers by the plugin's last refusals, which Docker keeps in their state."""
 
-    def __init__(self, site: Site, engine: DockerEngine, reconciler: ContainerReconciler) -> None:
+    def __init__(
+        self, site: Site, engine: DockerEngine, reconciler: ContainerReconciler, endpoints: DockerEndpoints
+    ) -> None:
+        self._endpoints = endpoints
         self._site = site
         self._engine = engine
         self._reconciler = reconciler
@@ -39,11 +46,17 @@ class RefusedContainers:
         self._has_news = asyncio.Event()
         self._has_news.set()
 
-    def note(self, reason: str) -> None:
-        """Note that a start was refused."""
+    def note(self, error: Exception) -> str:
+        """Note that a start was refused, and return the reason for Docker."""
+        reason = str(error)
+        if isinstance(error, StoreError):
+            reason += f"; {PROMISE}"
+        elif isinstance(error, Taken | Full) and self._endpoints.may_have_leftovers:
+            reason += f"; {_AFTER_LEFTOVERS}"
         self._reasons = [*(other for other in self._reasons if other != reason), reason][-_REMEMBERED:]
         self._site.own.records.note(_NOTES, "last", self._reasons)
         self._has_news.set()
+        return reason
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -74,9 +87,11 @@ class RefusedContainers:
         self._reconciler.report(
             id, _SOURCE, [f"container {container.title!r} could not start, because {reason}"]
         )
-        if PROMISE in error:
-            # Another refusal replaces the container's error.
-            with suppress(StoreError, HttpError):
+        # Another refusal replaces the container's error.
+        with suppress(StoreError, HttpError):
+            if _AFTER_LEFTOVERS in error and not self._endpoints.may_have_leftovers:
+                await self._start(container)
+            elif PROMISE in error:
                 await self._site.store.get([keys.host(self._site.config.host)])
                 await self._start(container)
 

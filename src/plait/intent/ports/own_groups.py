@@ -99,7 +99,9 @@ async def remains(store: Store, port: Port) -> OwnGroupRecords:
     references = await store.snapshot(prefix)
     there = [tuple(key.removeprefix(prefix).split("/", 1)) for key in references.items]
     others = await read_all(store, [keys.rule(of_group, rule) for of_group, rule in there])
-    removed = records_of_all((group, *decode_all(Rule, {**rules.items, **others})))
+    # A host removes its containers' ports, and should need no right to write groups for that.
+    stored = decode_all(Group, (await store.get([keys.group(group.id)])).items)
+    removed = records_of_all((*stored, *decode_all(Rule, {**rules.items, **others})))
     compares = (
         PrefixUnchanged(keys.rule.prefix(group.id), rules.revision),
         PrefixUnchanged(prefix, references.revision),

@@ -1,0 +1,245 @@
+"""A model of dockerd and of its host's links, which calls the real plugin in virtual time.
+
+It has the properties that the plugin depends on: an inspection waits for the container's lock and the list
+does not, a dockerd that boots answers nothing, and a call that got no answer fails the start.
+Source: moby, daemon/start.go, container_operations.go and libnetwork/endpoint.go.
+"""
+
+import asyncio
+import json
+from collections import Counter
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+
+from plait.frontends.docker.protocol import GENERIC, MAC, PUBLISHED
+from plait.frontends.http import HttpError
+from plait.net.host_links import HostLinks
+from plait.net.links import LinkUnusable
+
+
+class Refused(Exception):
+    """The plugin has refused a call, or has not answered it."""
+
+
+class Links(HostLinks):
+    def __init__(self):
+        self.devices = {}
+
+    async def exists(self, device):
+        return device in self.devices
+
+    async def make_veth(self, device, interface, alias, namespace, offload):
+        self.devices[device] = alias
+        await asyncio.sleep(0.005)
+
+    async def set_alias(self, device, alias):
+        if device not in self.devices:
+            raise LinkUnusable(f"{device} is gone")
+        self.devices[device] = alias
+
+    async def set_mtu(self, interface, mtu_bytes): ...
+
+    async def remove(self, device):
+        await asyncio.sleep(0.02)
+        return self.devices.pop(device, None) is not None
+
+    async def aliases(self, prefix):
+        return dict(self.devices)
+
+    async def reached(self):
+        return []
+
+    @contextmanager
+    def watching(self, on_removed):
+        yield
+
+
+@dataclass
+class Container:
+    id: str
+    name: str
+    labels: dict
+    networks: tuple
+    published: int = 0
+    state: str = "created"
+    error: str = ""
+    sandbox: str = ""
+    endpoints: dict = field(default_factory=dict)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class Dockerd:
+    """`plugin(path, body)` answers calls. `on_running` gets a container before its first packet."""
+
+    def __init__(self, chance, plugin, on_running):
+        self.chance, self.plugin, self.on_running = chance, plugin, on_running
+        self.containers, self.networks, self.pools = {}, {}, {}
+        self.asked = Counter()
+        self.delay_s, self.is_failing = 0.01, False
+        self.tasks, self.listeners = set(), []
+        self.has_booted = asyncio.Event()
+        self.has_booted.set()
+
+    def new_id(self):
+        return self.chance.randbytes(32).hex()
+
+    def spawn(self, work):
+        self.tasks.add(task := asyncio.create_task(work))
+        return task
+
+    async def finish(self):
+        while not all(task.done() for task in self.tasks):
+            await asyncio.wait(self.tasks)
+        for task in self.tasks:
+            assert task.cancelled() or task.result() is None
+
+    async def call(self, name, **body):
+        await asyncio.sleep(self.chance.uniform(0, 0.03))
+        driver = "IpamDriver" if name.endswith(("Pool", "Address")) else "NetworkDriver"
+        reply = json.loads(await self.plugin(f"/{driver}.{name}", json.dumps(body).encode()))
+        if reason := reply.get("Err") or reply.get("Error"):
+            assert "failed inside" not in reason, name
+            raise Refused(reason)
+        return reply
+
+    def emit(self, kind, action, id, **attributes):
+        for listener in self.listeners:
+            listener.put_nowait(
+                {"Type": kind, "Action": action, "Actor": {"ID": id, "Attributes": attributes}}
+            )
+
+    # -- commands
+
+    async def create_network(self, name, prefix):
+        pool, id = await self.call("RequestPool", Pool=prefix), self.new_id()
+        options = {GENERIC: {"plait.network": name}}
+        await self.call("CreateNetwork", NetworkID=id, Options=options, IPv4Data=[{"Pool": prefix}])
+        self.networks[name], self.pools[name] = id, pool["PoolID"]
+        self.emit("network", "create", id)
+
+    def create(self, name, labels, networks, published=0):
+        container = Container(self.new_id(), name, labels, networks, published)
+        self.containers[container.id] = container
+        self.emit("container", "create", container.id, **labels)
+        return container
+
+    async def start(self, container):
+        async with container.lock:
+            if container.state == "running" or container.id not in self.containers:
+                return
+            container.sandbox, container.error = f"/run/docker/netns/{self.new_id()[:12]}", ""
+            try:
+                for network in container.networks:
+                    await self._connect(container, network)
+            except Refused as refusal:
+                container.error = str(refusal)
+                await self._disconnect(container)
+                return
+            self.on_running(container)
+            await asyncio.sleep(0.2)
+            container.state = "running"
+            self.emit("container", "start", container.id)
+
+    async def stop(self, container, *, remove=False):
+        async with container.lock:
+            if container.state == "running":
+                container.state = "exited"
+                await self._disconnect(container)
+                self.emit("container", "die", container.id)
+            if remove and self.containers.pop(container.id, None):
+                self.emit("container", "destroy", container.id)
+
+    def crash(self):
+        """End with all containers and without any call, and boot again."""
+        for task in self.tasks:
+            task.cancel()
+        for listener in self.listeners:
+            listener.put_nowait(None)
+        self.has_booted.clear()
+        running = [each for each in self.containers.values() if each.state == "running" or each.error]
+        for container in self.containers.values():
+            container.state, container.endpoints = "exited", {}
+        self.spawn(self._boot(running))
+
+    async def _boot(self, containers):
+        await asyncio.gather(*map(self.start, containers))
+        self.has_booted.set()
+
+    async def _connect(self, container, network):
+        mac = (b"\2" + self.chance.randbytes(5)).hex(":")
+        address = (await self.call("RequestAddress", PoolID=self.pools[network], Options={MAC: mac}))[
+            "Address"
+        ]
+        about = {"NetworkID": self.networks[network], "EndpointID": self.new_id()}
+        endpoint = container.endpoints[network] = {**about, "MacAddress": mac}
+        endpoint["IPAddress"] = address.partition("/")[0]
+        if container.published:
+            about["Options"] = {PUBLISHED: [{"Proto": 6, "Port": 80, "HostPort": container.published}]}
+        await self.call("CreateEndpoint", **about, Interface={"Address": address, "MacAddress": mac})
+        endpoint["Gateway"] = (await self.call("Join", **about, SandboxKey=container.sandbox))["Gateway"]
+        if network == container.networks[0]:
+            await self.call("ProgramExternalConnectivity", **about)
+        self.emit("network", "connect", about["NetworkID"], container=container.id)
+
+    async def _disconnect(self, container):
+        while container.endpoints:
+            network, endpoint = container.endpoints.popitem()
+            with suppress(Refused):
+                await self.call("DeleteEndpoint", **endpoint)
+            with suppress(Refused):
+                await self.call("ReleaseAddress", PoolID=self.pools[network], Address=endpoint["IPAddress"])
+            self.emit("network", "disconnect", endpoint["NetworkID"], container=container.id)
+
+    # -- the API
+
+    async def ask(self, method, target):
+        await self.has_booted.wait()
+        path = target.partition("?")[0].split("/")[1:]
+        if path == ["events"]:
+            self.listeners.append(events := asyncio.Queue())
+            yield b""
+            while event := await events.get():
+                await asyncio.sleep(self.chance.uniform(0, self.delay_s / 10))
+                yield json.dumps(event).encode() + b"\n"
+            return
+        await asyncio.sleep(self.chance.uniform(0, self.delay_s))
+        if self.is_failing:
+            raise HttpError(500, "Docker is failing")
+        answer = json.dumps(await self._answer(path)).encode()
+        await asyncio.sleep(self.chance.uniform(0, self.delay_s))
+        yield b""
+        yield answer
+
+    async def _answer(self, path):
+        match path:
+            case ["networks"]:
+                return [{"Id": id, "Name": name} for name, id in self.networks.items()]
+            case ["containers", "json"]:
+                self.asked["list"] += 1
+                return [
+                    self._shown(each)
+                    | {"State": each.state, "Names": [f"/{each.name}"], "Labels": each.labels}
+                    for each in self.containers.values()
+                ]
+            case ["containers", id, "json"] if container := self.containers.get(id):
+                self.asked["inspection"] += 1
+                async with container.lock:
+                    state = {"Status": container.state, "Error": container.error}
+                    return self._shown(container) | {
+                        "Name": f"/{container.name}",
+                        "State": {"Running": container.state == "running", **state},
+                        "Config": {"Labels": container.labels},
+                        "HostConfig": {"RestartPolicy": {"Name": "always"}},
+                    }
+            case ["containers", id, "start"] if container := self.containers.get(id):
+                await asyncio.wait([self.spawn(self.start(container))])
+                return {}
+        raise HttpError(503 if path == ["swarm"] else 404, "there is none")
+
+    def _shown(self, container):
+        idle = {name: {"NetworkID": "", "EndpointID": "", "MacAddress": ""} for name in container.networks}
+        networks = container.endpoints if container.state == "running" else idle
+        return {
+            "Id": container.id,
+            "NetworkSettings": {"Networks": networks, "SandboxKey": container.sandbox},
+        }

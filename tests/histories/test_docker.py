@@ -1,0 +1,198 @@
+"""Docker's calls and events meet slow answers, a lost store and restarts of both daemons, in virtual time.
+
+$PLAIT_DOCKER_SEEDS sets the number of histories.
+"""
+
+import asyncio
+import os
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+from tests.histories.dockerd import Dockerd, Links, Refused
+from tests.histories.test_containers import LABELS, Disk, Link
+from tests.histories.test_stores import rush
+from tests.support.tiers import sized
+
+from plait.agent.engine import Engine
+from plait.agent.feeds.intent import IntentFeed
+from plait.agent.frontend import Site
+from plait.agent.options.config import Config
+from plait.agent.replica.own_ports import OwnPorts
+from plait.frontends.attachments import Attachments
+from plait.frontends.docker.plugin import DockerPlugin
+from plait.intent import Intent, audit, egress
+from plait.intent.closing import closed_group
+from plait.model.entities import Port, PortState, PortStatus
+from plait.reach.api import Interest
+from plait.store import keys
+from plait.store.memory import MemoryStore
+
+
+class Switch:
+    async def in_force(self, port):
+        await asyncio.sleep(0.01)
+        return PortStatus(port=port.id, host=port.host, sequence=port.sequence, state=PortState.UP)
+
+
+class Uplink:
+    async def refuse_taken(self, listeners, engine=None): ...
+
+    async def in_force(self, *published): ...
+
+
+class Agent:
+    """The real frontend. It is killed by taking its disk, links and store away, so it can't clean up."""
+
+    def __init__(self, host):
+        self.link, self.links, self.engine = Link(host.intent.store), Links(), Engine("h1")
+        self.links.devices = host.devices
+        self.own = OwnPorts(self.link, "h1", self.engine.faults, host.disk, has_gossip=True)
+        feed = IntentFeed(self.link, self.engine, Interest(), lambda reason: None, replica=self.own.replica)
+        self.engine.gate.open()
+        site = Site(
+            Config(host="h1"),
+            self.own,
+            self.engine,
+            Switch(),
+            links=self.links,
+            ask_docker=host.docker.ask,
+            host_uplink=Uplink(),
+        )
+        attachments = Attachments(site)
+        self.plugin = DockerPlugin(site, attachments)
+        self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
+        parts = (self.own, feed, attachments, attachments.containers)
+        self.tasks = [*map(asyncio.create_task, (*(part.run() for part in parts), self.plugin.follow()))]
+
+    async def answer(self, path, body):
+        self.tasks.append(task := asyncio.create_task(self.plugin.answer(path, body)))
+        await asyncio.wait([task])
+        if task.cancelled():
+            raise Refused("EOF")
+        return task.result().body
+
+    def kill(self):
+        self.own.records._disk = self.own._disk = None
+        self.links.devices = {}
+        self.link.lose()
+        for task in self.tasks:
+            task.cancel() or task.result()
+
+    def ports(self):
+        return {port.mac: port for port in self.own.records.find_all(Port, keys.bound.prefix("h1"))}
+
+
+class Host:
+    def __init__(self, intent, chance, groups):
+        self.intent, self.groups, self.disk, self.devices = intent, groups, Disk(), {}
+        self.docker = Dockerd(chance, lambda *call: self.agent.answer(*call), self.check_filter)
+        self.agent, self.is_cut = Agent(self), False
+
+    def restart_agent(self):
+        self.agent.kill()
+        self.agent = Agent(self)
+        self.set_cut(self.is_cut)
+
+    def set_cut(self, is_cut):
+        self.is_cut = is_cut
+        (self.agent.link.lose if is_cut else self.agent.link.find)()
+
+    def running(self):
+        return [each for each in self.docker.containers.values() if each.state == "running"]
+
+    def check_filter(self, container):
+        """A container has its own groups and no other's, or is closed."""
+        ports, closed = self.agent.ports(), self.groups["missing"][0]
+        for endpoint in container.endpoints.values():
+            port = ports[endpoint["MacAddress"]]
+            assert port.ips == (endpoint["IPAddress"],)
+            assert closed in port.groups or port.groups == self.groups[container.labels.get("plait.groups")]
+
+    async def check_settled(self):
+        await self.docker.finish()
+        await asyncio.sleep(8)
+        await self.docker.finish()
+        stored, running = await self.intent.ports.list(), self.running()
+        assert {port.mac: (port.aliases, port.groups) for port in stored} == {
+            endpoint["MacAddress"]: ((each.name,), self.groups[each.labels.get("plait.groups")])
+            for each in running
+            for endpoint in each.endpoints.values()
+        }
+        assert self.devices.keys() == {port.device for port in stored}
+        published = {each.number for each in await self.intent.published.list()}
+        assert published == {each.published for each in running} - {0}
+        status = self.agent.engine.components.states.get("containers", "ok")
+        for each in self.docker.containers.values():
+            assert "published" not in each.error
+            assert each.error in ("", "EOF") or f"{each.name!r} could not start" in status
+        assert status.count("is closed") == sum("missing" in each.labels.values() for each in running)
+        assert await audit(self.intent.store) == []
+
+
+@asynccontextmanager
+async def docker_host(chance):
+    random.seed(chance.random())
+    intent = Intent(MemoryStore())
+    await intent.hosts.create("h1")
+    await egress.enable_host_uplink(intent.store)
+    jail = await intent.groups.create("jail", isolated=True)
+    host = Host(intent, chance, {None: (), "jail": (jail.id,), "missing": (await closed_group(intent),)})
+    try:
+        await host.docker.create_network("back", "10.1.0.0/24")
+        await host.docker.create_network("front", "10.2.0.0/24")
+        await asyncio.sleep(2)
+        yield host
+    finally:
+        host.agent.kill()
+
+
+async def restart(docker, container):
+    await docker.stop(container)
+    await docker.start(container)
+
+
+async def history(seed):
+    chance = random.Random(seed)
+    async with docker_host(chance) as host:
+        docker = host.docker
+        for number in range(16):
+            some = chance.choice([*docker.containers.values()] or [None])
+            commands = ("run", "run", "run", "restart", "stop", "remove") * docker.has_booted.is_set()
+            match chance.choice((*commands, "slow", "failing", "store", "agent", "dockerd", "power")):
+                case "run":
+                    networks = chance.choice((("back",), ("front",), ("back", "front")))
+                    published = chance.choice((0, 8000 + number))
+                    docker.spawn(
+                        docker.start(docker.create(f"c{number}", chance.choice(LABELS), networks, published))
+                    )
+                case "restart" if some:
+                    docker.spawn(restart(docker, some))
+                case "stop" | "remove" as command if some:
+                    docker.spawn(docker.stop(some, remove=command == "remove"))
+                case "slow":
+                    docker.delay_s = chance.choice((0.01, 0.3, 2, 12))
+                case "failing":
+                    docker.is_failing = not docker.is_failing
+                case "store":
+                    host.set_cut(not host.is_cut)
+                case "agent":
+                    host.restart_agent()
+                case "dockerd":
+                    docker.crash()
+                case "power":
+                    host.devices, host.disk.saved = {}, dict(host.disk.synced)
+                    docker.crash()
+                    host.restart_agent()
+            await asyncio.sleep(chance.choice((0.001, 0.05, 0.2, 2)))
+            for container in host.running():
+                host.check_filter(container)
+        docker.delay_s, docker.is_failing = 0.01, False
+        host.set_cut(False)
+        await asyncio.sleep(14)
+        await host.check_settled()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("PLAIT_DOCKER_SEEDS", sized(500, quick=12)))))
+def test_containers_are_never_open_and_end_with_exactly_their_ports(seed):
+    rush(history(seed))

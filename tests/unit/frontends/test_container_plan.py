@@ -1,0 +1,65 @@
+"""A container's record and its networks decide about its names, groups, backends and published ports."""
+
+import pytest
+
+from plait.frontends.engines.containers import (
+    Container,
+    ContainerEndpoint,
+    NetworkFacts,
+    common_groups,
+    plan,
+    read_member,
+)
+from plait.model.policy import Group
+
+FACTS = NetworkFacts(
+    "default", [Group(id="g1", name="jail"), Group(id="g2", name="apis", containers=("shop/api",))], ["taken"]
+)
+
+
+def planned(*labels, workload=None):
+    """Return the plan of a container in two networks; further labels are those of guests."""
+    endpoints = tuple(
+        ContainerEndpoint(port=name, project="default", network=name, names=("api", "taken", "shop"))
+        for name in ("front", "back")
+    )
+    members = tuple(read_member("api", each, {}) for each in labels)
+    container = Container(id="c", members=members, endpoints=endpoints, workload=workload)
+    return plan(container, {"front": FACTS, "back": FACTS})
+
+
+def test_all_ports_get_the_groups_of_guests_and_those_that_name_the_container():
+    ports = planned({}, {"plait.groups": "jail"}, workload="shop/api").ports
+    assert [(port.groups, port.labelled) for port in ports] == [({"g1", "g2"}, {"g1"})] * 2
+
+
+def test_only_the_first_port_is_published():
+    assert [len(port.published) for port in planned({"plait.publish": "8080:80"}).ports] == [1, 0]
+
+
+def test_a_service_has_all_ports_and_takes_its_name_and_the_published_port():
+    result = planned({"plait.service": "shop:80", "plait.publish": "8080:80"})
+    assert [(port.aliases, port.published) for port in result.ports] == [(("api",), ())] * 2
+    assert [len(backend.endpoints) for backend in result.backends] == [2]
+
+
+@pytest.mark.parametrize(
+    "filter", [{"plait.groups": "missing"}, {"plait.grup": "jail"}, {"plait.groups": ""}]
+)
+def test_an_unknown_filter_closes_all_ports_and_serves_nothing(filter):
+    result = planned({"plait.service": "shop:80"}, {"plait.publish": "8080:80"}, filter)
+    assert [(port.is_closed, port.published) for port in result.ports] == [(True, ())] * 2
+    assert (result.backends, len(result.problems)) == ((), 1)
+
+
+def test_a_refused_label_leaves_the_groups_in_force():
+    result = planned({"plait.groups": "jail", "plait.service": "shop"})
+    assert [(port.is_closed, port.groups) for port in result.ports] == [(False, {"g1"})] * 2
+    assert "service 'shop' can't be read" in result.problems[0]
+
+
+def test_candidates_have_common_groups_only_if_all_ask_for_the_same():
+    plain, jailed = read_member("a", {}, {}), read_member("b", {"plait.groups": "jail"}, {})
+    assert common_groups([(jailed, None), (jailed, "other")], FACTS) == {"g1"}
+    assert common_groups([(jailed, None), (plain, None)], FACTS) is None
+    assert common_groups([(plain, None), (plain, "shop/api")], FACTS) is None
