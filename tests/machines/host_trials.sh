@@ -8,6 +8,7 @@ all_trials() {
     the_tutorial_works
     a_name_is_served_by_https
     each_host_reboots
+    a_member_reboots_while_the_manager_is_off
     the_power_is_cut
     beside_ufw
     beside_firewalld
@@ -114,6 +115,21 @@ each_host_reboots() {
         reboot_host "$host"
         all_recovers
     done
+}
+
+a_member_reboots_while_the_manager_is_off() {
+    local fault
+    power_off h1
+    for fault in 'reboot_host h2' 'power_off h2; power_on h2; await_boot h2'; do
+        say "h1 is off: $fault"
+        eval "$fault"
+        within 120 "h2 serves, and its container gets out" fetches 'http://192.0.2.12/cgi-bin/fetch?far.example/large'
+        on h2 <<<'ovs-appctl dpif/show | grep ^system@
+            docker run --rm --network web alpine sh -c "ping -c 1 two && wget -qO- http://shop/"'
+    done
+    power_on h1
+    await_boot h1
+    all_recovers
 }
 
 the_power_is_cut() {

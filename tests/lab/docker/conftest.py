@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import says
+from tests.lab.docker.outage import STORES, store_as
 from tests.lab.outside.ways import external
 
 from plait.intent import audit
@@ -56,11 +57,17 @@ def all_engines(lab: Lab) -> Engines:
     return start_engines(lab.hosts.values())
 
 
+@pytest.fixture(params=STORES)
+def store(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture
-def engines(lab: Lab, internet: Network, all_engines: Engines) -> Iterator[Engines]:
+def engines(lab: Lab, internet: Network, all_engines: Engines, store: str) -> Iterator[Engines]:
     """By host. After a test its containers and networks are removed, and then nothing is left of them."""
     before = _stands(lab, internet)
-    yield all_engines
+    with store_as(store, lab):
+        yield all_engines
     with ThreadPoolExecutor() as pool:
         list(pool.map(_clear, all_engines.values()))
     try:

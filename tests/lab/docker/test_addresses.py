@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, says, start
+from tests.lab.docker.outage import needs_store
 
 from plait.lab.errors import CommandError
 from plait.lab.image import IMAGE
@@ -17,6 +18,7 @@ pytestmark = pytest.mark.slow
 DUAL = ("--ipv6", "--subnet", "10.7.0.0/24", "--subnet", "fd00:7::/64")
 
 
+@needs_store("an address that the host does not hold")
 def test_a_restarted_container_gets_its_former_addresses_if_they_are_free(
     engines: Engines, network: MakeNetwork
 ) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import SERVE, logs, page, problems, says, start
+from tests.lab.docker.outage import needs_store
 from tests.lab.outside.ways import exit_of
 from tests.support.flowwatch import FlowWatch
 from tests.support.meeting import unmet
@@ -59,6 +60,7 @@ def test_containers_started_at_once_all_reach_each_other(
 
 
 @pytest.mark.slow
+@needs_store("an address that the host does not hold")
 def test_addresses_and_macs_are_as_asked_for(engines: Engines, network: MakeNetwork) -> None:
     both = network("--ipv6", "--subnet", "10.7.0.0/24", "--subnet", "fd00:7::/64")
     asked = ("--ip", "10.7.0.77", "--ip6", "fd00:7::77", "--mac-address", "02:00:00:00:00:77")
@@ -71,6 +73,7 @@ def test_addresses_and_macs_are_as_asked_for(engines: Engines, network: MakeNetw
 
 
 @pytest.mark.slow
+@needs_store("an address that the host does not hold")
 def test_docker_refuses_impossible_options_with_the_reason(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -191,6 +194,7 @@ def test_hundreds_of_published_ports_keep_no_container_from_starting(
     assert 2 * 600 < len(watch.stop()) < 6 * 600 + 100, "flow-mods: each flow is written once"
 
 
+@needs_store("a new service")
 def test_labels_make_a_service_with_a_name_and_a_published_port(
     lab: Lab, engines: Engines, network: MakeNetwork, internet: Network
 ) -> None:
@@ -238,6 +242,7 @@ def test_a_container_is_closed_until_its_groups_can_filter_it(
 
 
 @pytest.mark.slow
+@needs_store("the labels of a swarm's service")
 def test_a_task_is_closed_until_the_labels_of_its_service_are_known(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import SERVE, page, problems, says, start, taking
+from tests.lab.docker.outage import needs_store
 from tests.lab.outside.ways import exit_of
 
 from plait.diagnose.status import overview
@@ -96,6 +97,7 @@ def test_status_names_every_label_that_is_not_in_force_and_a_lost_network(
 
 
 @pytest.mark.slow
+@needs_store("a new service")
 def test_labels_of_a_guest_apply_to_the_container_whose_network_it_shares(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:

@@ -3,6 +3,7 @@
 import pytest
 from tests.lab.docker.conftest import PLUGIN, Engines
 from tests.lab.docker.containers import SERVE, page, says, taking
+from tests.lab.docker.outage import needs_store
 from tests.lab.docker.test_rolling_updates import CHECKED, SERVED, SERVER, address_of, requests
 from tests.lab.outside.ways import exit_of
 
@@ -14,7 +15,7 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Port
 from plait.store import keys
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, needs_store("a swarm assigns addresses")]
 
 
 def _ports(lab: Lab) -> list[Port]:

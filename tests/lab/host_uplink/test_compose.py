@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, page, start
+from tests.lab.docker.outage import store_as
 from tests.lab.host_uplink import judge, projects
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import ask, is_free, is_silent, serving
@@ -103,6 +104,20 @@ def test_a_project_means_what_it_means_on_docker_s_bridge(
             before.engine.docker("restart", "--time", "0", before.shown["Id"])
             assert judge.containers_of(project, places)[name].addresses == before.addresses
             assert not IS_LONG or judged(lab, project, places, expected) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("project", PROJECTS, ids=lambda each: each["name"])
+def test_a_project_means_the_same_when_it_starts_without_the_store(
+    lab: Lab, engines: Engines, project: dict, tmp_path: Path
+) -> None:
+    expected = on_the_bridge(lab, project, dict.fromkeys(project["services"], engines["h1"]), tmp_path)
+    places = dict(zip(project["services"], cycle(engines.values())))
+    with judge.running(judge.with_stanza(project), places, tmp_path), store_as("outage", lab):
+        # A host holds a fixed address only once a container has had it.
+        for container in judge.containers_of(project, places).values():
+            container.engine.docker("restart", "--time", "0", container.shown["Id"])
+        assert judged(lab, project, places, expected) == []
 
 
 def test_a_port_is_in_force_when_docker_run_returns_and_a_taken_one_is_refused_by_name(

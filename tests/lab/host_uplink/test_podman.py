@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.docker.containers import page
+from tests.lab.docker.outage import Outage
 from tests.lab.frontends.runtimes import Podman
 from tests.lab.frontends.test_plugging import nothing_is_left
 from tests.lab.frontends.test_runtimes import folder, root
@@ -36,6 +37,27 @@ def test_podman_4_binds_the_port_after_cni_has_published_it(
         assert not started.returncode, started.stderr
         wait_until(lambda: page(servers.far, f"{h1.address}:8080"), "the port leads to the server")
     wait_until(lambda: is_free(h1.namespace, 8080), "the port is free again")
+
+
+@pytest.mark.slow
+def test_containers_start_by_cni_without_the_store(
+    lab: Lab, servers: Servers, root: Path, folder: Path
+) -> None:
+    plugin = {"type": "plait-cni", "network": servers.network, "capabilities": {"portMappings": True}}
+    (root / "index.html").write_bytes(PAGE)
+    outage = Outage(lab)
+    with Podman(servers.h1, folder / "h1", root, {"web": [plugin]}) as podman:
+        options = ("--detach", "--replace", "--name=web", "--stop-signal=KILL", "--network=web", "-p8080:80")
+        try:
+            for _ in range(3):
+                started = podman.run(*options, command="httpd -f -h / -p 80")
+                assert not started.returncode, started.stderr
+                wait_until(lambda: page(servers.far, f"{servers.h1.address}:8080"), "it is published")
+                assert not podman("exec", "web", "ping", "-c", "1", "-W", "5", servers.two.v4).returncode
+                outage.begin()
+        finally:
+            outage.end()
+        assert len(lab.frontend.run(lambda intent: intent.ports.list(network=servers.network))) == 3
 
 
 @pytest.mark.skipif(ROOT not in os.environ, reason="needs netavark's plugins: 'make engines' fetches them")

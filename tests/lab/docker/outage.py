@@ -1,0 +1,97 @@
+"""Runs a test of Docker a second time, with all its containers started and stopped while etcd is dead.
+
+etcd returns only when the test creates a network, or itself uses the store. The hosts then catch up first.
+"""
+
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from plait.lab.engine import Engine
+from plait.lab.frontend import Frontend
+from plait.lab.host import LabHost, plait_command
+from plait.lab.storage import wait_served
+from plait.lab.waiting import wait_until
+
+STORES = ["store", pytest.param("outage", marks=pytest.mark.slow)]
+"""The parameters of the fixture `store`."""
+_CHANGES = {"run", "start", "restart", "stop", "kill", "rm", "pause", "unpause", "up", "down"}
+
+
+def needs_store(reason):
+    """Mark a test that has no second run. `reason`: the thing in it that only the store can do."""
+    return pytest.mark.parametrize("store", ["store"], indirect=True)
+
+
+class Outage:
+    def __init__(self, lab):
+        self.lab, self.is_on = lab, False
+        self._lock = threading.Lock()
+
+    def begin(self):
+        with self._lock:
+            if not self.is_on:
+                self._wait_for_hosts()
+                self.lab.storage.stop()
+                self.is_on = True
+
+    def end(self):
+        with self._lock:
+            if self.is_on:
+                self.lab.storage.start()
+                wait_served(self.lab.settings.store_url)
+                self.is_on = False
+                self._wait_for_hosts()
+
+    def _wait_for_hosts(self):
+        def have_caught_up():
+            states = (host.ask("status") for host in self.lab.hosts.values() if host.agent)
+            return all(state["components"]["store"] == "ok" and not state["unstored"] for state in states)
+
+        wait_until(have_caught_up, "the store has all containers", timeout_s=60)
+
+
+@contextmanager
+def store_as(mode, lab):
+    """Apply one of `STORES` during the block."""
+    if mode == "store":
+        yield
+        return
+    outage = Outage(lab)
+    docker, compose, on_host, in_store = Engine.docker, Engine.compose, LabHost.run, Frontend.run
+
+    def run_docker(engine, *words, **options):
+        if words[:2] == ("network", "create"):
+            outage.end()
+        elif words[0] in _CHANGES or words[:2] in (("network", "connect"), ("network", "disconnect")):
+            outage.begin()
+        return docker(engine, *words, **options)
+
+    def run_compose(engine, *words, **options):
+        if "up" in words:
+            outage.end()
+            creating = ("--no-start" if word in ("--detach", "--wait") else word for word in words)
+            compose(engine, *creating, **options)
+        if _CHANGES.intersection(words):
+            outage.begin()
+        return compose(engine, *words, **options)
+
+    def run_on_host(host, *words):
+        if plait_command() in " ".join(words):
+            outage.end()
+        return on_host(host, *words)
+
+    def run_in_store(frontend, work, **options):
+        outage.end()
+        return in_store(frontend, work, **options)
+
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Engine, "docker", run_docker)
+            patch.setattr(Engine, "compose", run_compose)
+            patch.setattr(LabHost, "run", run_on_host)
+            patch.setattr(Frontend, "run", run_in_store)
+            yield
+    finally:
+        outage.end()

@@ -1,0 +1,83 @@
+"""Containers run on, start and stop while their hosts have different versions."""
+
+import signal
+
+import pytest
+from tests.earlier import unpack
+from tests.lab.conftest import lab_name
+from tests.lab.docker.conftest import create_network
+from tests.lab.docker.containers import SERVE, address, page, says, start, taking
+from tests.lab.upgrade.test_rolling import PATIENCE_S, THIS
+
+from plait.intent import audit
+from plait.lab.engine import start_engines
+from plait.lab.host import plait_command
+from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
+from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def lab():
+    with Lab.up(lab_name(), hosts=2, store="etcd", provider=True, encryption=True) as lab:
+        yield lab
+
+
+def start_agent(lab, name, version):
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setenv("PYTHONPATH", str(version))
+        lab.host(name).start_agent(docker=True, reach="watch,gossip", lease_ttl_s=60)
+    lab.wait_ready(name, timeout_s=PATIENCE_S)
+
+
+def deploy(lab, engines, host):
+    """Replace a host's backend, and wait until it is reached from everywhere."""
+    name = f"shop-{host}"
+    says(engines[host], "rm", "--force", name)
+    start(engines[host], "web", name, "--label=plait.service=shop:80", "-p8080:80", command=(*SERVE, "80"))
+    wait_until(lambda: name in taking(lab, "shop"), f"{name} is a backend")
+    wait_until(lambda: page(lab.provider.far, f"{lab.host(host).address}:8080"), f"{name} is published")
+    for target in (name, "shop"):
+        fetch = ("busybox", "timeout", "2", "wget", "-qO-", target)
+        wait_until(
+            lambda fetch=fetch: all(
+                says(engine, "exec", f"old-{at}", *fetch) for at, engine in engines.items()
+            ),
+            f"both hosts reach {target}",
+        )
+
+
+def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path):
+    released = unpack("d4fc2bff", tmp_path)
+    for name in lab.hosts:
+        start_agent(lab, name, released)
+    for line in ("host-uplink enable", "group create jail"):
+        lab.host("h1").run("env", f"PYTHONPATH={released}", plait_command(), *line.split())
+    engines = start_engines(lab.hosts.values())
+    for name, engine in engines.items():
+        create_network("web", engine)
+        start(engine, "web", f"old-{name}")
+    jailed = start(engines["h1"], "web", "jailed", "--label=plait.groups=jail")
+    for name in engines:
+        deploy(lab, engines, name)
+
+    def lasting():
+        ports = lab.frontend.run(lambda intent: intent.ports.list())
+        return {port.name: (port.id, port.ips, port.groups) for port in ports if "shop" not in port.name}
+
+    before, client = lasting(), str(engines["h2"].namespaces()["old-h2"])
+    assert before.keys() == {"old-h1", "old-h2", "jailed"}
+    for name, version in (("h1", THIS), ("h2", THIS), ("h1", released), ("h2", released)):
+        pinger = Pinger(client, [address(engines["h1"], "old-h1", "web")], interval_s=0.02).start()
+        lab.host(name).kill_agent(signal.SIGTERM)
+        start_agent(lab, name, version)
+        assert pinger.wait_answered(20)
+        assert pinger.stop(wait_s=10).lost == 0
+        for host in engines:
+            deploy(lab, engines, host)
+        assert lasting() == before
+        assert not says(engines["h2"], "exec", "old-h2", "ping", "-c", "1", "-W", "1", jailed)
+        lab.wait_ready(*lab.hosts)
+        assert lab.frontend.run(lambda intent: audit(intent.store)) == []
