@@ -67,6 +67,8 @@ Type=exec
 ExecStart={program}
 # etcd keeps this many changes in memory, and by default ten times as many.
 Environment=ETCD_SNAPSHOT_COUNT=10000 ETCD_LOG_LEVEL=warn
+# The heap grows by a third between collections, instead of doubling.
+Environment=GOGC=33
 EnvironmentFile={settings}
 User={user}
 StateDirectory=plait-etcd

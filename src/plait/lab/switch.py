@@ -17,8 +17,8 @@ from plait.lab.waiting import wait_until
 
 SCHEMA = Path(os.environ.get("OVS_PKGDATADIR", "/usr/share/openvswitch"), "vswitch.ovsschema")
 _QUIET = ("-vconsole:off", "-vsyslog:off")
-_PREFERRED = ("nice", "-n", "-10")
-"""As Open vSwitch's own service starts its daemons (ovs-ctl(8))."""
+_PREFERRED = ("nice", "-n", "-10", "prlimit", f"--stack={2 << 20}")
+"""As Open vSwitch's own service starts its daemons (ovs-ctl(8)), with the package's limit of the stack."""
 _AS_CONFIGURED = (
     "--remote=db:Open_vSwitch,Open_vSwitch,manager_options",
     "--private-key=db:Open_vSwitch,SSL,private_key",

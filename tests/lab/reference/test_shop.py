@@ -47,6 +47,11 @@ def test_all_is_well_on_hosts_with_public_addresses(lab: Lab, servers: Servers, 
     assert "all is well" in servers.plait("status")
 
 
+def test_a_container_s_name_means_its_ports_in_both_networks(servers: Servers, shop: Shop) -> None:
+    assert "passes" in servers.plait("why", "shop-web-1", "shop/api:8000")
+    assert "passes" in servers.plait("why", "shop-api-1", "shop/db:5432")
+
+
 def test_orders_outlive_a_new_container_of_the_database(shop: Shop) -> None:
     before = shop.buy("milk")
     shop.compose(shop.hosts["db"], "up", "--wait", "--no-deps", "--force-recreate", "db")

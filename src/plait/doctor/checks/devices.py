@@ -13,9 +13,9 @@ from plait.doctor.facts import Facts, Finding, Results, error, ip, warning
 from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
 from plait.net import links
-from plait.net.host_services import place_of
+from plait.net.host_services import digest_of, place_of
 from plait.net.isolation import is_sealed, seal
-from plait.net.namespaces import NoSuchNamespace, inside
+from plait.net.namespaces import NAMED, NoSuchNamespace, inside
 from plait.net.netlink import device_mtu_bytes
 from plait.net.offloads import checksum_offload_off, has_checksum_offload
 from plait.net.ovsdb import OvsdbConnection
@@ -40,6 +40,9 @@ async def endpoints(facts: Facts) -> Results:
             "set rp_filter=1, arp_ignore=8 and disable_ipv6=1 on them, and find the tool that resets these"
         )
         yield error(problem, remedy, partial(to_thread, seal, unsealed))
+    own = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
+    if all(own in namespace.name for namespace in NAMED.glob("*")):
+        return  # Docker names no namespace, so its hosts save these processes at each self-check.
     names = {each["nsid"]: each.get("name") for each in await ip("netns", "list-id")}
     for link in await ip("link", "show", "type", "veth"):
         if link["ifname"] in plugged | fast and (namespace := names.get(link.get("link_netnsid"))):
