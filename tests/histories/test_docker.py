@@ -196,3 +196,16 @@ async def history(seed):
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PLAIT_DOCKER_SEEDS", sized(500, quick=12)))))
 def test_containers_are_never_open_and_end_with_exactly_their_ports(seed):
     rush(history(seed))
+
+
+def test_twenty_containers_that_start_together_need_two_inspections_each():
+    async def compose_up():
+        async with docker_host(random.Random(0)) as host:
+            docker = host.docker
+            for number, networks in enumerate([("back",), ("front",)] * 8 + [("back", "front")] * 4):
+                docker.spawn(docker.start(docker.create(f"c{number}", {}, networks)))
+            await host.check_settled()
+            assert len(host.running()) == 20
+            assert docker.asked["inspection"] <= 40
+
+    rush(compose_up())

@@ -70,6 +70,9 @@ class ContainerFollower:
         self._dns_servers = DnsServers(site)
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""
+        self._started: set[str] = set()
+        """The containers that run, as the events say. Inspections follow later."""
+        self._queued: set[str] = set()
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
         self._guests: dict[str, tuple[str, Container]] = {}
@@ -136,7 +139,10 @@ class ContainerFollower:
             self._service_labels.write_later()
 
     async def _changed(self, id: str, event: DockerEvent) -> None:
+        if event.kind == "network" and id not in self._started:
+            return  # The event of its start follows, or that of its end has come.
         if event.action in ("start", "die", "destroy"):
+            (self._started.add if event.action == "start" else self._started.discard)(id)
             self._signals.pop(id, None)
         elif event.signal is not None:
             self._signals.setdefault(id, set()).add(event.signal)
@@ -179,12 +185,12 @@ class ContainerFollower:
         """For ever: inspect one container after the other; several events may lead to one inspection."""
         retry = Retry()
         while True:
-            id = await queue.get()
+            self._queued.remove(id := await queue.get())
             try:
                 await self._follow(id)
                 retry.succeeded()
             except StoreError:
-                queue.put_nowait(id)
+                self._inspect_later(id)
                 await retry.pause()
             except _TROUBLE as error:
                 self._inspection_failed(id, error)
@@ -200,12 +206,14 @@ class ContainerFollower:
 
     def _inspect_later(self, id: str) -> None:
         """Queue a container for inspection, always by the same task, so that inspections never overlap."""
-        self._to_inspect[hash(id) % AT_ONCE].put_nowait(id)
+        if id not in self._queued:
+            self._queued.add(id)
+            self._to_inspect[hash(id) % AT_ONCE].put_nowait(id)
 
     # -- everything
 
     async def _inspect_all(self) -> None:
-        existing = await self._attachments.keys(PREFIX)
+        existing = await self._endpoints.existing()
         dockers = await self._networks.all()
         await self._write_service_labels()
         self._networks.know(await self._engine.networks())
@@ -242,9 +250,9 @@ class ContainerFollower:
         # Guests first: without them, their owners' ports would leave their services.
         for container in filter(None, containers):
             await self._note_guest(container.id, container)
-        running = {each.id for each in containers if each is not None and each.state.running}
+        self._started = {each.id for each in containers if each is not None and each.state.running}
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
-        for id in running.union(recorded, self._running, self._guests):
+        for id in self._started.union(recorded, self._running, self._guests):
             self._inspect_later(id)
 
     # -- one container
@@ -255,6 +263,9 @@ class ContainerFollower:
         before = self._running.pop(id, None)
         if container is not None and container.state.running:
             self._running[id] = container
+            self._starting.note(container)
+        else:
+            self._starting.forget(id)
         if await self._note_guest(id, container) or container is None or not container.state.running:
             self._reconciler.forget(id)
             self._note(id, None)

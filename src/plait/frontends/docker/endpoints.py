@@ -16,10 +16,11 @@ so that the link and the address are removed together. A restarted container's f
 in the agent's memory.
 """
 
+import asyncio
 from collections import deque
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from ipaddress import ip_network
 
@@ -69,6 +70,7 @@ class _Endpoint:
     port: str = ""
     preferred: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
+    has_begun: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class DockerEndpoints:
@@ -83,6 +85,7 @@ class DockerEndpoints:
         self._attachments = attachments
         self._networks = networks
         self._starting = starting
+        starting.has_endpoint = lambda id: not self.may_have_leftovers and _short(id) in self._by_id
         self._own = site.own
         self._by_key: dict[str, _Endpoint] = {}
         self._by_id: dict[str, _Endpoint] = {}
@@ -97,6 +100,12 @@ class DockerEndpoints:
         for key, id in marks.items():
             if id:
                 self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+
+    async def existing(self) -> list[str]:
+        """Return the keys of all attachments, also of calls that outlive their dockerd. Raises OSError."""
+        for endpoint in [known for known in self._by_key.values() if known.state is _State.BEGINNING]:
+            await endpoint.has_begun.wait()
+        return list(await self._attachments.keys(PREFIX))
 
     async def check_mtu(self, network: str) -> None:
         """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
@@ -321,6 +330,8 @@ class DockerEndpoints:
             if isinstance(error, NotFound):
                 await self._networks.get(docker.id)  # The network itself may have been deleted.
             raise
+        finally:
+            new.has_begun.set()
         new.state, new.port = _State.ADDRESSED, port.id
         return port
 

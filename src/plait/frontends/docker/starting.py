@@ -8,12 +8,12 @@ Source: moby, daemon/start.go (`containerStart`), container_operations.go (`Conn
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 import msgspec
 
-from plait.frontends.docker.engine import DockerEngine, ListedContainer
+from plait.frontends.docker.engine import Container, DockerEngine, ListedContainer
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
@@ -34,10 +34,12 @@ class StartingContainers:
 
     def __init__(self, engine: DockerEngine) -> None:
         self.has_started = False
+        self.has_endpoint: Callable[[str], bool] = lambda id: False
+        """Whether Docker has created an endpoint at this plugin, and has not deleted it."""
         self._engine = engine
-        self._sandboxes: dict[frozenset[str], str] = {}
-        """The network namespaces of running containers, by their endpoints: one inspection is enough."""
-        self._inspections: set[asyncio.Task[bool]] = set()
+        self._sandboxes: dict[str, tuple[frozenset[str], str]] = {}
+        """The endpoints and the network namespace of running containers, by id."""
+        self._inspections: dict[str, asyncio.Task[bool]] = {}
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
 
     async def candidates(
@@ -52,14 +54,10 @@ class StartingContainers:
                 listed = await self._engine.containers()
         except _TROUBLE:
             return None
-        running = {each.endpoints for each in listed}
-        self._sandboxes = {key: path for key, path in self._sandboxes.items() if key in running}
         found = [
-            each
-            for each in listed
-            if each.may_join(network, names) and self._sandboxes.get(each.endpoints, sandbox) == sandbox
+            each for each in listed if each.may_join(network, names) and not self._is_elsewhere(each, sandbox)
         ]
-        return await self._locked(found, partial(_traits, facts=facts)) or found
+        return await self._locked(found, partial(_traits, facts=facts), sandbox) or found
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
@@ -77,17 +75,30 @@ class StartingContainers:
         return set(map(title, await self._locked(found, title))) - {""}
 
     async def _locked(
-        self, found: Sequence[ListedContainer], traits: Callable[[ListedContainer], object]
+        self, found: Sequence[ListedContainer], traits: Callable[[ListedContainer], object], sandbox: str = ""
     ) -> list[ListedContainer]:
-        """Return the candidates whose inspections have not returned, as soon as these are all alike."""
-        remaining, waiting = {each.id: each for each in found}, list(found)
+        """Return the candidates that Docker may have locked, as soon as these are all alike.
+
+        Calls that run together share their inspections. The answer to one from before this call may have
+        been under way when Docker took the lock. So it rules out only a container that still runs as it did.
+        """
+        remaining, waiting = {each.id: each for each in found}, [each.id for each in found]
+        earlier = set(self._inspections.values())
         asked: dict[asyncio.Task[bool], str] = {}
-        while len(set(map(traits, remaining.values()))) > 1 and (waiting or asked):
+        outdated: list[str] = []
+
+        def are_alike(ids: Iterable[str]) -> bool:
+            return len({traits(remaining[id]) for id in ids}) <= 1
+
+        while not are_alike(remaining):
+            if not waiting and are_alike(asked.values()):
+                waiting, outdated = outdated, []
             while waiting and len(asked) < _AT_ONCE:
-                task = asyncio.create_task(self._inspect(listed := waiting.pop()))
-                asked[task] = listed.id
-                self._inspections.add(task)
-                task.add_done_callback(self._inspections.discard)
+                if (id := waiting.pop()) not in self._inspections:
+                    self._inspections[id] = asyncio.create_task(self._inspect(id))
+                asked[self._inspections[id]] = id
+            if not asked:
+                break
             done, _ = await asyncio.wait(
                 asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED
             )
@@ -95,20 +106,36 @@ class StartingContainers:
                 break
             for task in done:
                 id = asked.pop(task)
-                if task.result():
+                endpoints, own = self._sandboxes.get(id, ((), ""))
+                if task in earlier and (own == sandbox or not any(map(self.has_endpoint, endpoints))):
+                    outdated.append(id)
+                elif task.result():
                     del remaining[id]
         return list(remaining.values())
 
-    async def _inspect(self, listed: ListedContainer) -> bool:
+    async def _inspect(self, id: str) -> bool:
         """Return whether Docker has answered."""
         try:
-            container = await self._engine.container(listed.id)
+            self.note(await self._engine.container(id))
         except _TROUBLE:
             return False
+        finally:
+            del self._inspections[id]
+        return True
+
+    def note(self, container: Container | None) -> None:
+        """Remember the network namespace of an inspected container, so that it needs no other inspection."""
         if container is not None and container.joined:
             endpoints = frozenset(each.endpoint_id for each in container.joined)
-            self._sandboxes[endpoints] = container.network_settings.sandbox_key
-        return True
+            self._sandboxes[container.id] = endpoints, container.network_settings.sandbox_key
+
+    def forget(self, id: str) -> None:
+        """Drop a container that has ended."""
+        self._sandboxes.pop(id, None)
+
+    def _is_elsewhere(self, container: ListedContainer, sandbox: str) -> bool:
+        endpoints, own = self._sandboxes.get(container.id, (None, ""))
+        return endpoints == container.endpoints and own != sandbox
 
 
 def _traits(container: ListedContainer, facts: NetworkFacts) -> object:
