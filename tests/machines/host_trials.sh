@@ -6,6 +6,7 @@
 all_trials() {
     remember_the_fresh_hosts
     the_tutorial_works
+    threaded_napi_is_turned_off
     a_name_is_served_by_https
     each_host_reboots
     a_member_reboots_while_the_manager_is_off
@@ -104,6 +105,13 @@ the_tutorial_works() {
         { cat findings; exit 1; }'
     on_each "$hosts" '! dmesg | grep "openvswitch: netlink:"'
     on h3 <<<'[ "$(docker exec three busybox ls /sys/class/net | xargs)" = "eth0 lo" ]'
+}
+
+threaded_napi_is_turned_off() {
+    say "h2's WireGuard has threaded NAPI, as on some kernels, until the agent starts"
+    local setting='/sys/class/net/wg-????????/threaded'
+    on h2 <<<"echo 1 | tee $setting; systemctl restart plait-agent"
+    eventually h2 "grep 0 $setting"
 }
 
 # -- reboots

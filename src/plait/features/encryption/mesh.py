@@ -96,6 +96,7 @@ class Mesh(Part):
         self._path: MeshPath | None = None
         self._guards: MeshGuards | None = None
         self._vswitch: Vswitch | None = None
+        self._may_be_threaded = False
         self._arranging = asyncio.Lock()
         self._wake = asyncio.Event()
         self._is_unpublished = asyncio.Event()
@@ -154,6 +155,8 @@ class Mesh(Part):
             await self._set_peers(path)
             if self.kind == wireguard.USERSPACE:
                 await to_its_end(partial(wireguard.enlarge_buffers, *path.devices))
+            elif self._may_be_threaded and self._on_device:
+                await self._turn_threads_off(path)
             if self._is_unsaved:
                 self._remember()
             self._report(_diversion(path) if missing else "")
@@ -197,6 +200,7 @@ class Mesh(Part):
             is_new = self._existing is None and await to_its_end(make)
         self.kind = wireguard.kind(path.device)
         if self.kind == wireguard.KERNEL:
+            self._may_be_threaded = True
             await self._at_device(partial(mesh_path.tune_for_tunnels, path.device))
         if is_new:
             self._existing = frozenset()
@@ -210,6 +214,13 @@ class Mesh(Part):
             assert self._vswitch is not None
             await self._vswitch.lead_out(mesh_path.BRIDGE, path.link, is_new=is_new)
         await to_its_end(partial(mesh_path.lead_in, path, mtu_bytes))
+
+    async def _turn_threads_off(self, path: MeshPath) -> None:
+        self._may_be_threaded = False
+        try:
+            await self._at_device(partial(mesh_path.threaded_napi_off, path.device))
+        except UNUSABLE as error:  # A host that is a container may not mount sysfs.
+            log.info("threaded NAPI can't be turned off", device=path.device, reason=str(error))
 
     async def _at_device(self, work: Callable[[], T]) -> T:
         """Do blocking work where the device is."""

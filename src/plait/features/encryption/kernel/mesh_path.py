@@ -175,6 +175,17 @@ def tune_for_tunnels(device: str) -> None:
         offloads.scatter_gather_off(device)
 
 
+def threaded_napi_off(device: str) -> None:
+    """Have a device in this thread's namespace receive without threads of its own. Raises NamespaceUnusable.
+
+    Some stable kernels turn these on for WireGuard, where a peer's decryption can then stall for good
+    (CVE-2026-52945). The kernel takes the setting only from a device with a peer. sysfs shows the devices of
+    the namespace in which it was mounted. Source: Linux, `modify_napi_threaded`.
+    """
+    script = 'mount -t sysfs plait /sys/class && if grep -qs 1 "$0"; then echo 0 >"$0"; fi'
+    run("unshare", "--mount", "sh", "-c", script, f"/sys/class/class/net/{device}/threaded")
+
+
 def rival(network: IPv4Network, digest: str) -> Reached | None:
     """Return a route of this host that overlaps the mesh, and is not there for it. Raises OSError."""
     own = entries(digest)
