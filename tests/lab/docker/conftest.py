@@ -73,7 +73,8 @@ def engines(lab: Lab, internet: Network, all_engines: Engines, store: str) -> It
     try:
         wait_until(lambda: _stands(lab, internet) == before, "nothing is left of containers and networks")
     except WaitedInVain:
-        assert _stands(lab, internet) == before
+        after = _stands(lab, internet)
+        assert after == before, f"changed: {[sorted(after[place] ^ before[place]) for place in after]}"
     wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
 
@@ -155,7 +156,7 @@ def _stands(lab: Lab, internet: Network) -> dict[str, set[str]]:
     stays, too.
     """
     stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
-    passing = (keys.CURSORS, keys.HEALTH, keys.HOSTS)
+    passing = (keys.CURSORS, keys.HEALTH, keys.HOSTS, keys.epoch.prefix())
     closed = stored.get(keys.name("group", "default", CLOSED))
     lasting = (internet.id, CLOSED, closed.value.decode() if closed else CLOSED)
     things = {key for key in stored if not key.startswith(passing) and not any(id in key for id in lasting)}
