@@ -1,19 +1,20 @@
 """`python -m plait.cli.document` updates the list in docs/reference/cli.md: each command with its options."""
 
+import re
 import sys
 from collections.abc import Iterator
+from inspect import cleandoc
 from pathlib import Path
 
 import click
 
 from plait.cli.main import cli
+from plait.operations.operation import examples_of
 
 PAGE = Path("docs/reference/cli.md")
 SHARED = ("store_option", "project_option", "output_option", "quiet", "socket_option", "help")
-LONGEST = 200
-"""Characters of a command's first sentence."""
 
-_BEFORE_LIST = "`plait COMMAND --help` explains them, with examples.\n\n"
+_BEFORE_LIST = "\n## Commands\n"
 """The end of the page's hand-written part."""
 
 
@@ -35,26 +36,40 @@ def commands(path: str, group: click.Group) -> Iterator[tuple[str, click.Command
             yield from commands(f"{path}{name} ", command)
 
 
+def flags(command: click.Command, context: click.Context) -> Iterator[tuple[str, str]]:
+    """Yield the spelling and the help of the options that differ from command to command."""
+    for option in command.params:
+        record = option.get_help_record(context) if isinstance(option, click.Option) else None
+        if record is not None and option.name not in SHARED:
+            yield record
+
+
 def _entry(path: str, command: click.Command) -> str:
-    """A command's line in the list, below that of its group."""
+    """Return a command's section: usage, description, options and examples."""
     context = click.Context(command, info_name=path)
-    indent = "  " * path.count(" ")
-    options = [one for one in command.params if isinstance(one, click.Option) and one.name not in SHARED]
-    others = [_names(one) for one in options if not one.required and not one.hidden]
-    names = f" `{' '.join(others)}`" if others else ""
-    if isinstance(command, click.Group):
-        about = " ".join((command.help or "").partition("\n\n")[0].split())
-        return f"{indent}- **`{path}`**: {about}{names}\n"
-    arguments = [piece for piece in command.collect_usage_pieces(context) if piece != command.options_metavar]
-    required = [record[0] for one in options if one.required and (record := one.get_help_record(context))]
-    about = command.get_short_help_str(LONGEST).rstrip(".")
-    end = "" if about.endswith("?") else "."
-    return f"{indent}- `{' '.join([path, *arguments, *required])}`: {about}{end}{names}\n"
+    blocks = [f"{'####' if ' ' in path else '###'} plait {path}"]
+    paragraphs = cleandoc(command.help or "").split("\n\n")
+    # Click has this mark for a paragraph whose lines are not wrapped.
+    blocks += (_code(text[2:]) if text.startswith("\b") else _prose(text) for text in paragraphs)
+    if not isinstance(command, click.Group):
+        blocks.insert(2, _code(" ".join(["plait", path, *command.collect_usage_pieces(context)])))
+    if path == "agent":
+        blocks.append("Each option of the [configuration](configuration.md) is also a flag.")
+    else:
+        blocks.append("\n".join(f"- `{name}`: {_prose(text)}" for name, text in flags(command, context)))
+    if examples := examples_of(command):
+        blocks.append(_code("\n".join(examples), "sh"))
+    return "".join(f"\n{block}\n" for block in blocks if block)
 
 
-def _names(option: click.Option) -> str:
-    """An option's long name, and the one that turns it off: `--dhcp/--no-dhcp`."""
-    return "/".join([max(option.opts, key=len), *option.secondary_opts])
+def _code(text: str, language: str = "text") -> str:
+    return f"```{language}\n{text}\n```"
+
+
+def _prose(text: str) -> str:
+    """Return a help text in one line, with Markdown's special characters escaped outside of code."""
+    line = " ".join(text.split()).replace("<", "&lt;")
+    return re.sub(r"(`.*?`)|[*\[\]]", lambda found: found[1] or f"\\{found[0]}", line)
 
 
 def main() -> None:

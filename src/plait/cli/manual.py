@@ -13,7 +13,7 @@ import click
 
 from plait.agent.options.config import DEFAULT_FILE, Config
 from plait.agent.options.option import Declared, declared
-from plait.cli.document import SHARED, commands
+from plait.cli.document import commands, flags
 from plait.cli.main import cli
 from plait.cli.output import FORMS
 from plait.operations.operation import examples_of
@@ -94,11 +94,7 @@ def _command(path: str, command: click.Command) -> str:
 
 
 def _flags(command: click.Command, context: click.Context) -> Iterator[str]:
-    """The options that differ from command to command."""
-    for each in command.params:
-        record = each.get_help_record(context) if isinstance(each, click.Option) else None
-        if record is not None and each.name not in SHARED:
-            yield f".TP\n.B {_text(record[0])}\n{_text(record[1])}\n"
+    return (f".TP\n.B {_text(name)}\n{_text(text)}\n" for name, text in flags(command, context))
 
 
 def _option(one: Declared) -> str:

@@ -330,8 +330,13 @@ def test_the_page_of_commands_is_up_to_date() -> None:
 
 def test_a_search_for_an_option_finds_its_commands_on_the_page() -> None:
     page = (Path(__file__).parents[3] / document.PAGE).read_text()
-    found = [line.split("`")[1] for line in document.document(page).splitlines() if "--no-dhcp" in line]
-    assert found == ["subnet create PREFIX --network NETWORK", "subnet set SUBNET"]
+    sections = document.document(page).split("### plait ")
+    found = [section.partition("\n")[0] for section in sections if "--no-dhcp`: " in section]
+    assert found == ["subnet create", "subnet set"]
+
+
+def test_every_option_is_explained() -> None:
+    assert ": \n" not in document.document("\n## Commands\n")
 
 
 def plait_process(*args: str, is_in_background: bool = False) -> subprocess.Popen[str]:
