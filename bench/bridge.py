@@ -1,0 +1,184 @@
+"""What a user of Docker feels: commands and DNS in a default cluster, beside Docker's bridge.
+
+    bench/run bridge [--turns 9] [--parts run compose dns crowd]
+
+Claims, as ratios to the bridge: `docker run` at most 1.0, also with the host's first `-p`; `compose up` and
+`restart` of 20 services 1.1; a lookup of a service 2, and of a repeated outside name 1.2. The 200th start on
+a host is at most 1.3 times as much slower than the first as on the bridge.
+
+One host has Plait as `plait cluster init` sets it up, and another has only Docker. They take turns in
+alternating order, and each ratio is that of one turn. The fast path is off, as with the kernel's datapath.
+"""
+
+import argparse
+import json
+import os
+import socket
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from statistics import median
+
+import dns.message
+from tests.lab.docker.conftest import create_network
+from tests.lab.docker.containers import WAIT, says
+from tests.lab.docker.dns_server import OWN_NAMES, dns_server
+
+from frame.figures import at_most
+from frame.meters import cpu_s, pids
+from frame.record import Record
+from plait.lab import netns
+from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.image import IMAGE
+from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
+from plait.lab.waiting import wait_until
+
+PLAIT, BRIDGE = "Plait", "Docker's bridge"
+GOALS = {
+    "docker run": 1.0,
+    "docker run -p": 1.0,
+    "compose up": 1.1,
+    "compose restart": 1.1,
+    "DNS, a service": 2.0,
+    "DNS, a repeated outside name": 1.2,
+}
+CROWD, CROWD_GOAL = 200, 1.3
+SETTLES_S = 0.5
+"""The agent's work after a command counts as the command's, and must not slow the other side."""
+
+
+class Comparison:
+    def __init__(self, lab: Lab, engines: dict[str, Engine], turns: int) -> None:
+        self.engines, self.count = engines, turns
+        self.record = Record("bridge")
+        self.took_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+        self._cpu_ms: dict[str, list[float]] = defaultdict(list)
+        self._agent = pids(lab)["h1/agent"]
+
+    def turns(self, count: int = 0) -> Iterator[tuple[str, Engine]]:
+        for turn in range(count or self.count):
+            yield from sorted(self.engines.items(), reverse=bool(turn % 2))
+
+    def measure(self, what: str, who: str, command: Callable[[], object]) -> None:
+        before = cpu_s(self._agent)
+        self.took_ms[what][who].append(elapsed_ms(command))
+        time.sleep(SETTLES_S)
+        if who == PLAIT:
+            self._cpu_ms[what].append(1000 * (cpu_s(self._agent) - before))
+
+    def report(self) -> None:
+        for what, sides in self.took_ms.items():
+            for who, values in sides.items():
+                self.record.add(what, values, who=who)
+            ratios = [ours / theirs for ours, theirs in zip(sides[PLAIT], sides[BRIDGE], strict=True)]
+            goal = at_most(GOALS[what]) if what in GOALS else None
+            self.record.add(f"{what}, ratio", ratios, unit="x", goal=goal)
+            if what in self._cpu_ms:
+                self.record.add(f"{what}, the agent's CPU", self._cpu_ms[what])
+        self.took_ms.clear()
+
+
+def elapsed_ms(work: Callable[[], object]) -> float:
+    began = time.perf_counter()
+    work()
+    return 1000 * (time.perf_counter() - began)
+
+
+def start(engine: Engine, *options: str) -> None:
+    engine.docker("run", "--detach", "--network=web", *options, IMAGE, *WAIT)
+
+
+def run(sides: Comparison) -> None:
+    for who, engine in sides.turns():
+        for flag, options in {"": (), " -p": ("-p8080:80",)}.items():
+            sides.measure(f"docker run{flag}", who, partial(start, engine, "--name=one", *options))
+            sides.measure(f"docker rm{flag}", who, partial(engine.docker, "rm", "--force", "one"))
+
+
+def compose(sides: Comparison) -> None:
+    """20 services in two networks; four are in both, and publish a port."""
+    places: list[dict[str, list[str]]] = [{"networks": ["front"]}, {"networks": ["back"]}] * 8
+    places += [{"networks": ["front", "back"], "ports": [f"{port}:80"]} for port in range(8100, 8104)]
+    services = {f"s{number}": {"image": IMAGE, "command": WAIT, **at} for number, at in enumerate(places)}
+    for who, engine in sides.turns():
+        network = {"driver": "plait", "ipam": {"driver": "plait"}} if who == PLAIT else {}
+        file = engine.host.directory / "compose.json"
+        file.write_text(json.dumps({"services": services, "networks": {"front": network, "back": network}}))
+        for command in (("up", "--detach"), ("restart", "-t0"), ("down", "-t0")):
+            work = partial(engine.compose, f"--file={file}", *command, timeout_s=300)
+            sides.measure(f"compose {command[0]}", who, work)
+
+
+def names(sides: Comparison) -> None:
+    """On the bridge, an alias stands for the service."""
+    for who, engine in sides.engines.items():
+        start(engine, "--label=plait.service=shop:80" if who == PLAIT else "--network-alias=shop")
+        wait_until(partial(says, engine, "exec", "client", "nslookup", "-type=A", "shop."), "it has its name")
+    outside = next(name for name in OWN_NAMES if "." in name)
+    for who, engine in sides.turns():
+        for what, name in (("DNS, a service", "shop"), ("DNS, a repeated outside name", outside)):
+            sides.took_ms[what][who].append(lookup_ms(str(engine.namespaces()["client"]), name))
+
+
+def lookup_ms(namespace: str, name: str) -> float:
+    """Return the median of 100 queries to Docker's resolver in a container."""
+    query, answers = dns.message.make_query(name, "A").to_wire(), []
+    with netns.inside(namespace, lambda: socket.socket(type=socket.SOCK_DGRAM)) as client:
+        client.settimeout(5)
+
+        def look_up() -> None:
+            client.sendto(query, ("127.0.0.11", 53))
+            answers.append(client.recv(512))
+
+        took_ms = median(elapsed_ms(look_up) for _ in range(100))
+    assert all(dns.message.from_wire(answer).answer for answer in answers), f"{name} has no address"
+    return took_ms
+
+
+def crowd(sides: Comparison) -> None:
+    took_ms = defaultdict(list)
+    for who, engine in sides.turns(CROWD):
+        took_ms[who].append(elapsed_ms(partial(start, engine)))
+    growth = {who: median(ms[-sides.count :]) / median(ms[: sides.count]) for who, ms in took_ms.items()}
+    what = f"the last of {CROWD} starts beside the first"
+    for who, factor in growth.items():
+        sides.record.add(what, [factor], who=who, unit="x")
+    sides.record.add(f"{what}, ratio", [growth[PLAIT] / growth[BRIDGE]], unit="x", goal=at_most(CROWD_GOAL))
+
+
+@contextmanager
+def two_hosts() -> Iterator[tuple[Lab, dict[str, Engine]]]:
+    with (
+        Lab.up(f"b{os.getpid()}-bridge", hosts=2, provider=True, cluster=True, fast_path=False) as lab,
+        dns_server(netns.RUN_NETNS / lab.provider.far),
+    ):
+        lab.host("h1").start_agent(docker=True, dns_upstreams=FAR_V4)
+        lab.wait_ready("h1")
+        lab.host("h2").switch.kill_vswitchd()
+        Engine(lab.host("h2")).configuration.write_text(json.dumps({"dns": [FAR_V4]}))
+        ours, theirs = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        create_network("web", ours)
+        theirs.docker("network", "create", "web")
+        for engine in (ours, theirs):
+            engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
+        yield lab, {PLAIT: ours, BRIDGE: theirs}
+
+
+def main() -> None:
+    parts = {"run": run, "compose": compose, "dns": names, "crowd": crowd}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--turns", type=int, default=9)
+    parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
+    options = parser.parse_args()
+    with two_hosts() as (lab, engines):
+        sides = Comparison(lab, engines, options.turns)
+        for part in options.parts:
+            parts[part](sides)
+            sides.report()
+
+
+if __name__ == "__main__":
+    main()
