@@ -4,7 +4,7 @@
 # targets call sudo.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs lock wheel deb clean
+.PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs site lock wheel deb clean
 .PHONY: quick-neutron pythons switches stores databases engines speakers kernel kubernetes openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
@@ -52,7 +52,7 @@ check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (
 
 # Labs count packets, so they run after the tests that keep all processors busy, not beside them.
 test: setup ## As check, and the store contracts and the main lab tests of each feature; CI runs this
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint quick-neutron
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint quick-neutron site
 	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --strict-skips --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --strict-skips --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
 
@@ -88,6 +88,10 @@ docs: ## Regenerate the pages that come out of the code: commands, options, API 
 	$(BIN)/python -m plait.api.document > docs/reference/api-resources.md
 	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
 	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
+
+site: ## Build the manual as a web site with search, in build/docs/site; a broken link fails
+	@scripts/setup dev
+	$(BIN)/python packaging/docs_site.py
 
 lock: ## Lock dependencies again after a change in pyproject.toml (LOCK=--upgrade: take the newest)
 	@scripts/setup plait

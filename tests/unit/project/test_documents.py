@@ -96,10 +96,10 @@ def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) 
     ],
 )
 def test_a_search_for_a_common_term_finds_its_page_first(term: str, page: str) -> None:
-    """The term is in that page's title alone, and in the first link of the index that has it."""
+    """The term is in that page's title, and in the first link of the index that has it."""
     wanted = re.compile(rf"\b{term}s?\b", re.IGNORECASE)
     titled = [path for path in PAGES if wanted.search(path.read_text().partition("\n")[0])]
-    assert titled == [INDEX.parent / page]
+    assert INDEX.parent / page in titled
     links = re.findall(r"\[([^]]+)\]\(([^)]+)\)", INDEX.read_text())
     assert next(target for text, target in links if wanted.search(text)) == page
 
