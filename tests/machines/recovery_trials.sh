@@ -16,6 +16,7 @@ recovery_trials() {
     the_only_manager_is_rolled_back
     all_hosts_boot_after_400_days
     the_footprint_is_measured
+    all_processes_are_killed
 }
 
 token_of() { on "$1" <<<"plait cluster token -q ${*:2}" 2>/dev/null; }
@@ -288,4 +289,15 @@ the_footprint_is_measured() {
     on_each 'h1 h2' 'until [ "$(docker ps -q | wc -l)" -ge 10 ]; do docker run -d --network web nginx >/dev/null; done
         sleep 20; ./footprint >figures'
     cat "$place"/h{1,2}/root/figures
+}
+
+all_processes_are_killed() {
+    say "all processes of Plait and the switch are killed on the manager h1, as for a lack of memory"
+    on h1 <<'END'
+units='plait-etcd plait-manager plait-agent ovs-vswitchd'
+for unit in $units; do [ "$(systemctl show -P OOMScoreAdjust $unit)" -lt 0 ]; done
+systemctl kill --signal KILL $units
+END
+    eventually h2 'docker exec two busybox timeout 2 wget -qO- one'
+    is_whole h1
 }
