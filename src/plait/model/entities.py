@@ -139,6 +139,9 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
     can't cross the underlay as they are (`features/direct/flows.py`). `vrf`: see `vrfs.py`.
+
+    On the host uplink, hosts see its endpoints' own addresses if it `is_host_routed`; the uplink's own value
+    is the default for engines' new networks. `reaches_metadata`: the cloud's metadata service is not blocked.
     """
 
     kind: ClassVar[str] = "network"
@@ -160,6 +163,8 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     is_direct: bool = False
     reach: ReachMode = ReachMode.ALL
     vrf: str | None = None
+    is_host_routed: bool = False
+    reaches_metadata: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -453,6 +458,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     container's labels and network ask for. `pod`: NAMESPACE/NAME/UID of the port's pod in Kubernetes, whose
     controller sets the groups and then enables the port. `has_unknown_addresses`: see `flooding.py`.
     `is_bare_metal`: its machine is on the wire, and `host` serves it (`apps/bare_metal.py`).
+    `foreign_networks`: the names of its container's networks that are not Plait's; `has_foreign_egress`: one
+    of them is not internal. `is_secondary`: Docker prefers the default route of another of its ports.
     """
 
     kind: ClassVar[str] = "port"
@@ -486,6 +493,9 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     pod: str | None = None
     has_unknown_addresses: bool = False
     is_bare_metal: bool = False
+    foreign_networks: tuple[str, ...] = ()
+    has_foreign_egress: bool = False
+    is_secondary: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -581,6 +591,7 @@ class Host(Entity, frozen=True, kw_only=True, gc=False):
     silent_since: float | None = None
     ended_on_purpose: bool = False
     is_unattended: bool = False
+    unrouted: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.name, "host")
@@ -605,7 +616,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     either with the reason why they don't apply to all. `addresses`: those at which clients reach its
     published ports, if it has the host uplink. `public_addresses`: those of its devices and of its NAT that
     are not `vteps`, which no rule with a domain opens. `is_unattended`, only in views: its lease has ended,
-    and its switch still forwards with its last flows (`agent/health/unattended.py`).
+    and its switch still forwards with its last flows (`agent/health/unattended.py`). `unrouted`: the ids of
+    the subnets that it should route and translates instead (`view/routed_subnets.py`).
     """
 
     kind: ClassVar[str] = "live host"

@@ -4,7 +4,8 @@
                 the host's SNAT address       GATEWAY
 
 The switch treats it as any external network. The kernel translates between the host's address on the private
-link and the host's own addresses, so no address of the link appears on a wire.
+link and the host's own addresses, so no address of the link appears on a wire. A routed subnet
+(`view/routed_subnets.py`) crosses the link with its own addresses, so only the kernel translates it.
 """
 
 from collections.abc import Iterable
@@ -21,6 +22,10 @@ PROJECT, NAME = "plait", "host"
 """The network has a project of its own, so that no manifest prunes it. All projects call it `host`."""
 ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
+ROUTES = "host routes"
+"""The ability of an agent to follow `Network.is_host_routed` and `Network.reaches_metadata`."""
+DEVICE = "plait-host"
+"""The host's end of the private link."""
 
 RESERVED_V4 = IPv4Network("198.19.64.0/19")
 """All IPv4 addresses of the host uplink."""

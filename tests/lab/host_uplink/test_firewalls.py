@@ -11,12 +11,15 @@ from pathlib import Path
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.host_uplink.conftest import Servers, connected, soon, state
+from tests.lab.host_uplink.edge import PRIVATE, Stage
+from tests.lab.host_uplink.judge import HOST_GATEWAY
 from tests.lab.host_uplink.servers import is_silent, serving
 from tests.lab.host_uplink.test_host import works
 from tests.lab.mesh.devices import address_of
 
 from plait.intent.external.publishing import PortNumber
 from plait.lab import netns
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
@@ -60,7 +63,7 @@ def firewalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tupl
             (tmp_path / name).write_text(f'#!/bin/sh\nexec {there} {program} "$@"\n')
             (tmp_path / name).chmod(0o755)
         monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-        lab.start_agents()
+        lab.start_agents(docker=True)
         lab.enable_host_uplink()
         for servers in connected(lab, "10.0.0.0/24", "fd00:10::/64"):
             servers.publish(PortNumber(8080, 80), servers.one, host="h1")
@@ -81,6 +84,27 @@ def test_ufw_lets_it_pass_after_its_start_and_its_reload(firewalled: tuple[Serve
     for command in ("--force enable", "reload", "default reject routed"):
         subprocess.run([on_h1, "ufw", *command.split()], check=True)
         protects_the_host_and_passes_containers(servers)
+
+
+def test_ufw_s_rules_for_containers_hold_as_on_docker_s_bridge(firewalled: tuple[Servers, str]) -> None:
+    """DOCKER-USER is set up as by ufw-docker."""
+    servers, run = firewalled[0], partial(shell, *firewalled)
+    h1, engines = servers.h1, start_engines([servers.h1], AS_INSTALLED)
+    run("ufw allow from 203.0.113.0/24; ufw --force enable")
+    for each in PRIVATE:
+        run(f"ufw allow from {each} to any port 7001")
+        run(f"iptables -I DOCKER-USER -m conntrack --ctstate NEW -d {each} -j DROP")
+    run("iptables -I DOCKER-USER -j ufw-user-forward")
+    for port, name in enumerate(("bridged", "moved"), 8001):
+        stage = Stage(servers.lab, engines, is_plait=name == "moved")
+        stage.network(name)
+        box = stage.start(name, name, f"-p{port}:80")
+        with serving(box.namespace, name, 80), serving(h1.namespace, "host", 7001, 7002):
+            assert soon(box.namespace, HOST_GATEWAY, 7001)
+            assert is_silent(box.namespace, HOST_GATEWAY, 7002)
+            assert is_silent(servers.far, h1.address, port)
+            run(f"ufw route allow proto tcp to {box.address} port 80")
+            assert soon(servers.far, h1.address, port).server == name
 
 
 def start_firewalld(servers: Servers, on_h1: str, tmp_path: Path) -> None:

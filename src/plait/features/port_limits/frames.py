@@ -8,6 +8,7 @@ Rule 1: no port waits for its guard, and one that can't have it works without; `
 Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
 Rule 3: the frames of subports count against their parent, whose device they share.
 Rule 4: a port that forwards the frames of others for a feature has no limit.
+Rule 5: by default, new flows are free while all ports are of one project, as they are on a bridge.
 """
 
 import asyncio
@@ -137,6 +138,7 @@ class FrameGuards(Part):
         self._sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False
+        self._frees_flows = False
         self._state = ""
         self._changed: dict[str, str | None] = {}
         self._guarded: dict[str, _Guarded] = {}
@@ -195,6 +197,7 @@ class FrameGuards(Part):
             while True:
                 if self._guard is not None:
                     self._guard.renew()
+                    self._follow_projects(self._guard)
                 self._woken.clear()
                 await self._carry_out()
                 await wait_at_most(self._woken, LEASE_S / 3)
@@ -202,6 +205,14 @@ class FrameGuards(Part):
             if self._notices is not None:
                 asyncio.get_running_loop().remove_reader(self._notices)
                 self._notices.close()
+
+    def _follow_projects(self, loaded: Guard) -> None:
+        """Keep rule 5. The ports that agents create for themselves don't count."""
+        projects = {each.project for each in self._engine.view.all(Port) if not each.is_auxiliary}
+        frees_flows = self._driver.config.port_first_packets_per_s is None and len(projects) <= 1
+        if frees_flows != self._frees_flows:
+            self._frees_flows = frees_flows
+            loaded.shares.set_rates(self._rates, is_kernel=self._is_kernel, frees_flows=frees_flows)
 
     def _watch_links(self) -> None:
         """Follow the kernel's notices about devices, from the first guard on. Raises OSError."""

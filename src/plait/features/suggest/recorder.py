@@ -122,6 +122,11 @@ class Recorder:
                 "reports of hosts that were lost": inquiry.lost_reports,
             }
         )
+        # An entry of `missed`, because earlier versions refuse a recording with a new field.
+        mixed = {
+            (node_of(each).name, name) for each in self._ports.values() for name in each.foreign_networks
+        }
+        totals.update(f"networks of {node} that Plait neither sees nor filters" for node, _ in mixed)
         part.missed, self._counted = dict(totals - self._counted), totals
         self._waiting += ((now, sample) for _, sample in inquiry.samples)
         inquiry.samples.clear()

@@ -36,7 +36,7 @@ from plait.intent import IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.model.checks import Invalid
-from plait.model.entities import Port
+from plait.model.entities import AddressPair, Port
 from plait.model.policy import CLOSED, Group
 from plait.retry import Retry
 from plait.store import keys
@@ -154,7 +154,9 @@ class ContainerReconciler(Part):
                         wanted = replace(wanted, ports=tuple(closed), backends=())
             for port in wanted.ports:
                 with refusals.noted(owner):
-                    await self._set_names(port, container.workload, may_rename=may_rename)
+                    await self._set_names(port, container, may_rename=may_rename)
+                with refusals.noted(owner):
+                    await self._set_routes(port, tracked.plan)
             # A published port leaves its former endpoint before it comes to the first one.
             for port in reversed(wanted.ports):
                 with refusals.noted(owner):
@@ -184,7 +186,16 @@ class ContainerReconciler(Part):
             self._own.lose(port, "its filter is unknown, and the store was unavailable to close it")
         return reason
 
-    async def _set_names(self, wanted: PortPlan, workload: str | None, *, may_rename: bool) -> None:
+    async def _set_routes(self, wanted: PortPlan, before: ContainerPlan) -> None:
+        """Let a port send from the prefixes of its labels, besides the address pairs of an operator."""
+        port = port_of(self._site, wanted.endpoint)
+        former = {AddressPair(each) for plan in before.ports for each in plan.routes}
+        pairs = set(port.address_pairs) - former | set(map(AddressPair, wanted.routes))
+        if pairs != set(port.address_pairs):
+            ordered = tuple(sorted(pairs, key=lambda each: each.prefix))
+            await self._own.intent(port.project).ports.set(port.id, address_pairs=ordered)
+
+    async def _set_names(self, wanted: PortPlan, container: Container, *, may_rename: bool) -> None:
         """The first alias is also the port's name, if no other port of the project has it.
 
         Only the store knows that, so the name is tried once for each change of the container.
@@ -194,7 +205,14 @@ class ContainerReconciler(Part):
         if aliases is None:
             return
         labelled = tuple(sorted(wanted.labelled.union(port.labelled)))
-        settings = PortSettings(aliases=aliases, workload=workload, labelled=labelled)
+        settings = PortSettings(
+            aliases=aliases,
+            workload=container.workload,
+            labelled=labelled,
+            foreign_networks=container.foreign_networks,
+            has_foreign_egress=container.has_foreign_egress,
+            is_secondary=wanted.endpoint != container.endpoints[0],
+        )
         if aliases and port.name != aliases[0] and (may_rename or not port.aliases):
             with suppress(Taken, Invalid):
                 await ports.set(port.id, **settings | {"name": aliases[0]})
