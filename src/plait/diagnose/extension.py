@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from plait.diagnose.live.summaries import RecordLens, Summary
+    from plait.diagnose.why import Question, WhyVerdict
     from plait.features import Placed
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
@@ -56,6 +57,23 @@ class Diagnosis:
     def separation(self, sender: "Port", receiver: "Port") -> str:
         """Return why no packet passes from one port to another, whatever their rules are; "" if one may."""
         return ""
+
+    def group_of(self, port: "Port") -> str:
+        """Return the security group by which a rule should name one of the feature's own ports; else ""."""
+        return ""
+
+    async def why_name(
+        self,
+        store: "Store",
+        project: str,
+        name: str,
+        question: "Question",
+        *,
+        source: str,
+        client: str | None,
+    ) -> "WhyVerdict | None":
+        """Return the verdict if the feature serves `name`. The sender is `client`, or else `source`."""
+        return None
 
     # -- for a feature that sends packets through further ports
 

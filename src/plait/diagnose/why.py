@@ -154,7 +154,7 @@ async def _between(records: QuestionRecords, pair: Pair, target: str, question: 
         await records.outside()
         unready = await records.unready()
         answer = _answer(records.stored, unready, sender, resolved, attempt)
-        return _with_refused_name(await _entering_again(records, answer))
+        return _with_refused_name(await _entering_again(records, answer), question)
 
     found = resolved.port or resolved.service
     is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
@@ -171,7 +171,7 @@ def _outside_target(sender: Port, name: str, question: Question) -> Target:
     return Target(address=address, note=note, domain=name)
 
 
-def _with_refused_name(answer: WhyVerdict) -> WhyVerdict:
+def _with_refused_name(answer: WhyVerdict, question: Question) -> WhyVerdict:
     """Put a refusal of the DNS query before all other reasons."""
     sender, attempt, stored = answer.source, answer.attempt, answer.stored
     if sender is None or attempt is None or attempt.domain is None:
@@ -180,6 +180,9 @@ def _with_refused_name(answer: WhyVerdict) -> WhyVerdict:
         sender, attempt.domain, groups=stored.groups.values(), rules=stored.rules.values()
     )
     if group is None:
+        rule = None if answer.there is None else answer.there.outward.rule
+        if question.to_address is None and rule is not None and rule.domain is not None:
+            answer.notes += ("a rule with a domain opens a private address only if it also has --cidr",)
         return answer
     reason = f"security group {group.name!r} restricts DNS, and no rule allows the name {attempt.domain}"
     return replace(answer, reason=reason, refused_by=group)

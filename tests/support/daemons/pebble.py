@@ -26,6 +26,7 @@ from plait.lab.waiting import wait_until
 
 NAME = "ca.example.com"
 DIRECTORY = f"https://{NAME}:14000/dir"
+_OTHER_RECORDS = {"MX": f"10 {NAME}.", "SRV": f"0 0 443 {NAME}."}
 _AT_ONCE = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"}
 
 
@@ -112,4 +113,6 @@ class Pebble:
             response.set_rcode(dns.rcode.NXDOMAIN)
         elif question.rdtype == (dns.rdatatype.AAAA if ":" in address else dns.rdatatype.A):
             response.answer.append(dns.rrset.from_text(question.name, 0, "IN", question.rdtype, address))
+        elif (value := _OTHER_RECORDS.get(question.rdtype.name)) is not None:
+            response.answer.append(dns.rrset.from_text(question.name, 0, "IN", question.rdtype, value))
         return response.to_wire()

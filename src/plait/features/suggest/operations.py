@@ -44,6 +44,9 @@ PortNetworks = Callable[[str], Mapping[str, str]]
 @click.option("--for", "duration_s", type=SECONDS, metavar="TIME", help="Watch for this time.")
 @click.option("--record", metavar="FILE", help="Keep the recording in this file, or continue it.")
 @click.option("--traffic", type=RecordingFile(), multiple=True, help="Include this recording (repeatable).")
+@click.option(
+    "--compose", metavar="PROJECT", multiple=True, help="Close only this Compose project (repeatable)."
+)
 @click.option("--follow", "follows", is_flag=True, help="Print the parts of a recording instead of rules.")
 async def suggestions(
     context: Context,
@@ -51,6 +54,7 @@ async def suggestions(
     duration_s: float | None,
     record: str | None,
     traffic: Sequence["Recording"],
+    compose: Sequence[str],
     follows: bool,
 ) -> Result[dict[str, Any]]:
     """Watch the project's connections, and print the least rules for 'plait apply'.
@@ -61,6 +65,8 @@ async def suggestions(
 
     if record is not None or (follows and traffic):
         raise click.UsageError("--follow and the API keep no recording: leave out --record and --traffic")
+    if follows and compose:
+        raise click.UsageError("--follow prints all connections: leave out --compose")
     if follows:
         if context.is_for_people:
             raise click.UsageError("--follow prints data for programs: add -o json")
@@ -79,7 +85,7 @@ async def suggestions(
         await _watch(context, duration_s, parts.append)
     if has_ports(whole := merged(parts)) and not duration_s and whole.project == context.project:
         whole = with_present_ports(whole, await _port_networks(context, whole.project))
-    return _result(whole)
+    return _result(whole, compose)
 
 
 async def _port_networks(context: Context, project: str) -> dict[str, str]:
@@ -97,10 +103,10 @@ async def _watch(context: Context, lasts_s: float, send: Callable[["Recording"],
     await record(context.intent, lasts_s, send)
 
 
-def _result(recording: "Recording") -> Result[dict[str, Any]]:
+def _result(recording: "Recording", compose: Sequence[str]) -> Result[dict[str, Any]]:
     from plait.features.suggest.rules import Suggestion
 
-    suggestion = Suggestion(recording)
+    suggestion = Suggestion(recording, compose)
     return Result({"x-notes": suggestion.notes(), **suggestion.document}, suggestion.lines())
 
 
@@ -163,6 +169,9 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
 
     def add(part: "Recording") -> None:
         nonlocal watched_until, is_failing
+        for name in () if watched_until else values["compose"]:
+            if not any(each.member.node.name.startswith(f"{name}/") for each in part.endpoints):
+                session.remark(f"warning: no container of the Compose project {name!r} runs yet")
         if is_failing:
             part.lost_s, is_failing = max(0, part.began - watched_until), False
         watched_until = part.ended
@@ -190,7 +199,7 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
             whole = with_present_ports(whole, port_networks(whole.project))
         except (StoreError, IntentError, click.ClickException) as error:
             session.remark(f"warning: the rules may name ports that were deleted since: {error}")
-    result = _result(whole)
+    result = _result(whole, values["compose"])
     session.send(result)
     for note in result.value["x-notes"]:
         session.remark(note)

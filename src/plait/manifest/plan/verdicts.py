@@ -77,7 +77,9 @@ def packets_of(protocol: Protocol, ports: tuple[int, int] | None, version: int) 
 class ProjectJudge:
     """Judges connections between parties. `knows_outside` False: any path to the outside may exist."""
 
-    def __init__(self, entities: Entities, *, knows_outside: bool = True) -> None:
+    def __init__(
+        self, entities: Entities, *, knows_outside: bool = True, own: domains.OwnAddresses | None = None
+    ) -> None:
         self.entities = entities
         self.groups = {each.name: each for each in entities.own(Group) if not each.is_personal}
         self._knows_outside = knows_outside
@@ -86,7 +88,7 @@ class ProjectJudge:
         kinds: tuple[Any, ...] = (Port, Group, Rule, AddressGroup, AddressEntry)
         for kind in kinds:
             stored.of(kind).update((each.id, each) for each in entities.all(kind))
-        self._check = ConnectionCheck(stored, {})
+        self._check = ConnectionCheck(stored, {}, own)
 
     # -- parties
 
@@ -151,8 +153,17 @@ class ProjectJudge:
         """Return a public server of a domain, and one for each narrower domain that a rule has."""
         ruled = (rule.domain for rule in self.entities.all(Rule) if rule.domain)
         names = dict.fromkeys((domain, *(each for each in ruled if domain in domains.covering(each))))
-        addresses = domains.SOME_PUBLIC_ADDRESS.values()
-        return [Party(name, [Place(each, domain=name) for each in addresses]) for name in names]
+        return [Party(name, [Place(each, domain=name) for each in self._answers(name)]) for name in names]
+
+    def _answers(self, name: str) -> Iterator[str]:
+        """Yield the addresses that a name may have: public ones, and one in each prefix of its rules."""
+        yield from domains.SOME_PUBLIC_ADDRESS.values()
+        covering = set(domains.covering(name))
+        yield from (
+            rule.cidr.partition("/")[0]
+            for rule in self.entities.all(Rule)
+            if rule.cidr and rule.domain in covering
+        )
 
     def _edges(self, prefix: Span) -> Iterator[str]:
         """Yield the addresses of a prefix at which it or a prefix of a rule begins or ends."""
@@ -182,6 +193,13 @@ class ProjectJudge:
         for packet in self._samples(pairs, packets, version):
             found = (self._ruling(one, other, packet) for one, other in pairs)
             yield min(found, default=Ruling(True, "", _text(packet, version)))
+
+    def lookup_denial(self, source: Party, name: str) -> str:
+        """Return why an endpoint may not resolve a name. Its ports with egress decide, as in the resolver."""
+        leaving = [place for place in source.places if place.end and place.end.ways_out] or source.places
+        return max(
+            (self._check.lookup_denial(place.port, name) for place in leaving if place.port), default=""
+        )
 
     def _samples(self, pairs: Sequence[tuple[Place, Place]], packets: Packets, version: int) -> list[int]:
         first, end = packets

@@ -39,7 +39,7 @@ def test_each_domain_gets_a_rule_whose_ports_are_tcp_by_default(plait) -> None:
     [
         (["--domain", "a.example"], "make it an egress rule"),
         (["--egress", "--deny", "--domain", "a.example"], "can't be denied"),
-        (["--egress", "--domain", "a.example", "--cidr", "10.0.0.0/8"], "only one remote side"),
+        (["--egress", "--domain", "a.example", "--group", "sandbox"], "only one remote side"),
         (["--egress", "--domain", ""], "is not a DNS name"),
         (["--egress", "--domain", "a.example,https://b.example"], "write b.example alone"),
     ],

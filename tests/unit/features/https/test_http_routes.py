@@ -196,7 +196,11 @@ def test_paths_and_redirects_belong_to_one_project_and_outlast_an_export(plait, 
     refused(*create, f"{NAME}/../x", says="can't be routed")
     refused("http", "set", NAME, f"--name={NAME}/api", says="already")
     assert "site-path-open" in [each["code"] for each in plait("status", "-o", "json").json["problems"]]
-    assert USER not in str(Redactor(()).records({key: item.value for key, item in plait.stored().items()})) + plait.ok("http", "list", "-o", "json").out
+    assert (
+        USER
+        not in str(Redactor(()).records({key: item.value for key, item in plait.stored().items()}))
+        + plait.ok("http", "list", "-o", "json").out
+    )
     (file := tmp_path / "net.yaml").write_text(exported := plait.ok("export").out)
     plait.ok("http", "delete", f"{NAME}/api")
     assert "users ana" in plait("http", "set", NAME, "--no-users", "--no-redirects", "--allow=all").err
