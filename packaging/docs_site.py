@@ -30,7 +30,12 @@ _SETTINGS = {
             {"media": "(prefers-color-scheme: dark)", "scheme": "slate"},
         ],
     },
-    "markdown_extensions": ["tables", "pymdownx.highlight", "pymdownx.superfences", {"toc": {"permalink": True}}],
+    "markdown_extensions": [
+        "tables",
+        "pymdownx.highlight",
+        "pymdownx.superfences",
+        {"toc": {"permalink": True}},
+    ],
 }
 
 Menu = list["str | dict[str, Menu]"]
@@ -38,7 +43,9 @@ Menu = list["str | dict[str, Menu]"]
 
 def page_of(file: Path) -> Path:
     """Return the place of a file among the site's sources."""
-    page = PAGES / (file.relative_to(DOCS) if file.is_relative_to(DOCS) else "source" / file.relative_to(ROOT))
+    page = PAGES / (
+        file.relative_to(DOCS) if file.is_relative_to(DOCS) else "source" / file.relative_to(ROOT)
+    )
     page = Path(str(page).replace("/source/.", "/source/"))  # The generator skips hidden folders.
     return page if file.suffix in (".md", *_IMAGES) else page.with_name(f"{page.name}.md")
 
@@ -67,7 +74,7 @@ def copy(file: Path) -> None:
 def _for_python_markdown(text: str) -> str:
     """Turn the host or file of a block into its title, and indent the blocks of list items by four spaces."""
     lines, indent, is_code = [], 0, False
-    for line in re.sub(r"(```\w+) (.+)", r'\1 title="\2"' , text).splitlines():
+    for line in re.sub(r"(```\w+) (.+)", r'\1 title="\2"', text).splitlines():
         if not is_code:
             indent = len(line) - len(line.lstrip())
         is_code ^= line.lstrip().startswith("```")
