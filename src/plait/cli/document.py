@@ -53,10 +53,7 @@ def _entry(path: str, command: click.Command) -> str:
     blocks += (_code(text[2:]) if text.startswith("\b") else _prose(text) for text in paragraphs)
     if not isinstance(command, click.Group):
         blocks.insert(2, _code(" ".join(["plait", path, *command.collect_usage_pieces(context)])))
-    if path == "agent":
-        blocks.append("Each option of the [configuration](configuration.md) is also a flag.")
-    else:
-        blocks.append("\n".join(f"- `{name}`: {_prose(text)}" for name, text in flags(command, context)))
+    blocks.append("\n".join(f"- `{name}`: {_prose(text)}" for name, text in flags(command, context)))
     if examples := examples_of(command):
         blocks.append(_code("\n".join(examples), "sh"))
     return "".join(f"\n{block}\n" for block in blocks if block)
