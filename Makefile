@@ -87,6 +87,7 @@ docs: ## Regenerate the pages that come out of the code: commands, options, API 
 	$(BIN)/python -m plait.agent.document > docs/reference/configuration.md
 	$(BIN)/python -m plait.api.document > docs/reference/api-resources.md
 	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
+	$(BIN)/python -m plait.doctor.document > docs/reference/faults.md
 	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
 
 site: ## Build the manual as a web site with search, in build/docs/site; a broken link fails

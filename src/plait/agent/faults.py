@@ -2,7 +2,11 @@
 
 from collections.abc import Callable, Iterable
 
+from msgspec.structs import replace
+
+from plait.model import fault_kinds
 from plait.model.entities import Problem
+from plait.model.faults import Fault
 from plait.reach.refusals import Refusals
 
 STARTING = "starting"
@@ -39,21 +43,22 @@ class Faults:
         self._host = host
         self._by_source: dict[str, tuple[Problem, ...]] = {}
 
-    def problem(self, text: str, *, is_warning: bool = False, peer: str = "", check: str = "") -> Problem:
+    def problem(self, fault: Fault, *, peer: str = "") -> Problem:
         """Return a problem of this host, or of its path to `peer`."""
-        kind, text = "path" if peer else "host", text[:MAX_TEXT]
-        return Problem(kind=kind, name=self._host, text=text, is_warning=is_warning, peer=peer, check=check)
+        problem = fault.of("path" if peer else "host", self._host, peer=peer)
+        return replace(problem, text=problem.text[:MAX_TEXT], remedy=problem.remedy[:MAX_TEXT])
 
-    def set(self, source: str, text: str, *, is_warning: bool = False) -> None:
-        """Set the one fault of a source: the fault, a colon, and the remedy."""
-        self.replace(source, [self.problem(text, is_warning=is_warning)])
+    def set(self, source: str, *faults: Fault) -> None:
+        """Replace the faults of a source. `model/fault_kinds.py` declares their kinds."""
+        self.replace(source, map(self.problem, faults))
 
     def refusals(self, source: str) -> Refusals:
         """Return a decoder of other hosts' records, whose present refusals are a fault of this host."""
 
         def report(text: str) -> None:
-            remedy = "upgrade this host, or correct the host or router that announces it"
-            self.replace(f"refused by {source}", [self.problem(f"{text}: {remedy}")] if text else ())
+            self.set(
+                f"refused by {source}", *([fault_kinds.REFUSED_ANNOUNCEMENT(refusal=text)] if text else ())
+            )
 
         return Refusals(report)
 

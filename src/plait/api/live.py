@@ -19,6 +19,7 @@ from plait.diagnose.live.model import AnySummary, Event, LiveCluster, visible_ev
 from plait.diagnose.live.summaries import visible
 from plait.diagnose.problems import ProblemRow, row_of
 from plait.diagnose.status import Overview, settled_overview
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
 from plait.store import keys
@@ -186,8 +187,7 @@ def _visible(problem: Problem, project: str) -> Problem | None:
         return problem if problem.project == project else None
     if problem.kind not in ("host", "path"):
         return None
-    text = "it is unhealthy: contact the cluster's operator"
-    return Problem(kind=problem.kind, name=problem.name, peer=problem.peer, text=text)
+    return fault_kinds.HIDDEN().of(problem.kind, problem.name, peer=problem.peer)
 
 
 class LiveTopology:

@@ -9,12 +9,12 @@ import click
 from plait.intent.errors import IntentError, NotFound
 from plait.manifest.text.nodes import Misstated
 from plait.model.checks import Invalid
+from plait.model.faults import split_message
 from plait.store.api import StoreDenied, StoreError
 
 MEDIA_TYPE = "application/problem+json"
 EXPECTED = (IntentError, Invalid, StoreError, click.ClickException)
 """Errors that are an answer, and no fault of the server."""
-_COLON_OR_QUOTE = re.compile(r"""(?<!\w)'(?:\\.|[^'\\])*'(?!\w)|"[^"]*"|`[^`]*`|\([^()]*\)|\{[^{}]*\}|: """)
 
 
 class Problem(TypedDict):
@@ -89,20 +89,20 @@ def problem_of(error: BaseException) -> Problem:
                 "refused" if type(error) is IntentError else kind, status, error.problem, error.way_out
             )
         case Misstated():
-            return _problem("invalid", 422, *_split(str(error), start=len(f"{error.place}: ")))
+            return _problem("invalid", 422, *split_message(str(error), start=len(f"{error.place}: ")))
         case click.BadParameter() if error.message:
             message = error.format_message()
-            return _problem("invalid", 422, *_split(message, start=message.find(error.message)))
+            return _problem("invalid", 422, *split_message(message, start=message.find(error.message)))
         case Invalid():
-            return _problem("invalid", 422, *_split(str(error)))
+            return _problem("invalid", 422, *split_message(str(error)))
         case click.UsageError():
-            return _problem("invalid", 422, *_split(error.format_message()))
+            return _problem("invalid", 422, *split_message(error.format_message()))
         case click.ClickException():
-            return _problem("refused", 409, *_split(error.format_message()))
+            return _problem("refused", 409, *split_message(error.format_message()))
         case StoreDenied():
-            return _problem("forbidden", 403, *_split(str(error)))
+            return _problem("forbidden", 403, *split_message(str(error)))
         case StoreError():
-            return _problem("unavailable", 503, *_split(str(error)))
+            return _problem("unavailable", 503, *split_message(str(error)))
     return _problem("fault", 500, "the server failed", "its log has the reason")
 
 
@@ -126,12 +126,3 @@ def _problem(kind: str, status: int, problem: str, way_out: str | None) -> Probl
         way_out=way_out,
         detail=problem if way_out is None else f"{problem}: {way_out}",
     )
-
-
-def _split(message: str, *, start: int = 0) -> tuple[str, str | None]:
-    """Return the problem and the remedy of a message. The text before `start` only names a place.
-
-    The last colon outside quotes and brackets separates the two.
-    """
-    colons = [each for each in _COLON_OR_QUOTE.finditer(message, start) if each[0] == ": "]
-    return (message[: colons[-1].start()], message[colons[-1].end() :]) if colons else (message, None)

@@ -18,9 +18,10 @@ import structlog
 
 from plait.cluster import certificates, roles
 from plait.cluster.reconciling import keep_reconciled
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.entities import Problem, ProblemReport
+from plait.model.entities import ProblemReport
 from plait.model.membership import Admission
 from plait.net.threads import to_its_end
 from plait.store import keys
@@ -75,8 +76,8 @@ class RemovedHosts:
                     await self._report(host, min(remaining).etcd)
 
     async def _report(self, host: str, etcd: str) -> None:
-        text = f"the deleted host {host} can still read the store: run 'systemctl restart {self._unit}' there"
-        report = ProblemReport(reporter="manager", problems=(Problem(kind="etcd", name=etcd, text=text),))
+        fault = fault_kinds.DELETED_HOST_READS(host=host, unit=self._unit)
+        report = ProblemReport(reporter="manager", problems=(fault.of("etcd", etcd),))
         lease = await self._store.grant(REPORT_TTL_S)
         await self._store.commit((), [Put(keys.problems(f"etcd/{etcd}/{host}"), encode(report), lease)])
 

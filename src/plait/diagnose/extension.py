@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
     from plait.model.entities import Entity, Port
+    from plait.model.faults import Fault
     from plait.model.verdict import Attempt
     from plait.model.view.view import View
     from plait.store.api import Store
@@ -21,7 +22,7 @@ class ObjectOverview(NamedTuple):
     name: str
     project: str
     condition: str
-    problems: tuple[str, ...]
+    problems: tuple["Fault", ...]
 
 
 class Detour(NamedTuple):

@@ -9,11 +9,13 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypedDict
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import HostState
 from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -46,6 +48,7 @@ class ProblemRow(TypedDict):
     """A problem of the object of this `kind` and `name`; a path between two hosts also has a `peer`.
 
     `project` is null for the cluster's own objects. With a warning the object still works, at least in part.
+    `code` is stable (docs/reference/faults.md). `explained_by`: the codes of its likely causes in this list.
     """
 
     kind: str
@@ -54,6 +57,9 @@ class ProblemRow(TypedDict):
     peer: str | None
     severity: Literal["error", "warning"]
     text: str
+    code: str
+    remedy: str
+    explained_by: list[str]
 
 
 def row_of(problem: Problem) -> ProblemRow:
@@ -65,7 +71,31 @@ def row_of(problem: Problem) -> ProblemRow:
         "peer": problem.peer or None,
         "severity": "warning" if problem.is_warning else "error",
         "text": problem.text,
+        "code": problem.code,
+        "remedy": problem.remedy,
+        "explained_by": list(problem.explained_by),
     }
+
+
+def explained(problems: Sequence[Problem]) -> Iterator[Problem]:
+    """Yield each problem with a code, and with only those of its possible causes that are present.
+
+    The fault of one host explains no fault of another.
+    """
+    present = {(each.code, name) for each in problems for name in (None, each.name)}
+    of_others = {each.code for each in problems if each.kind != "host"}
+    for problem in problems:
+        hosts = (problem.name, problem.peer) if problem.kind in ("host", "path") else (None,)
+        if problem.code:
+            causes = (
+                code
+                for code in problem.explained_by
+                if code in of_others or any((code, host) in present for host in hosts)
+            )
+            yield replace(problem, explained_by=tuple(causes))
+        else:
+            fault = fault_kinds.UNCODED.quoting(problem.text)
+            yield replace(problem, code=fault.kind.code, remedy=fault.remedy)
 
 
 def line_of(problem: Problem) -> str:
@@ -142,13 +172,11 @@ def _sequence(record: bytes) -> int:
 
 def _faulty(host: str, port: Port, status: PortStatus | None) -> FaultyPort:
     if status is None:
-        state, text = SILENT, f"host {host} has not reported it yet"
+        state, fault = SILENT, fault_kinds.PORT_UNREPORTED(host=host)
     else:
-        state, text = status.state.value, f"{status.state} on {host}: {status.reason}"
-    is_warning = state != PortState.ERROR
-    return FaultyPort(
-        state, Problem(kind="port", name=port.name, project=port.project, text=text, is_warning=is_warning)
-    )
+        kind = fault_kinds.PORT_ERROR if status.state is PortState.ERROR else fault_kinds.PORT_DOWN
+        state, fault = status.state.value, kind(host=host, reason=status.reason)
+    return FaultyPort(state, fault.of("port", port.name, port.project))
 
 
 async def service_problems(store: Store, hosts: Sequence[HostState], ports: BoundPorts) -> list[Problem]:
@@ -204,9 +232,7 @@ async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Probl
         own = (each.backend for each in backends if each.backend.port is None and each.is_chosen)
         if text := next((text for each in own for text in check.unreached(service, each, published)), ""):
             problems.append(
-                Problem(
-                    kind="service", name=service.name, project=service.project, text=text, is_warning=True
-                )
+                fault_kinds.BACKEND_UNROUTED.quoting(text).of("service", service.name, service.project)
             )
     return problems
 
@@ -222,22 +248,16 @@ def _of_service(state: ServiceState) -> Problem | None:
     if is_served and not dead and not unchecked:
         return None
     project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
-    show = f"'plait service show {service.name}{project}'"
+    named = {"service": service.name, "options": project}
     if dead:
-        count = f"{len(dead)} of {counted(len(state.backends), 'backend')} dead"
-        first = f"{dead[0].name}: {dead[0].reason}"
-        text = f"{count if is_served else f'no living backend, {count}'} ({first}): see {show}"
+        kind = fault_kinds.BACKENDS_DEAD if is_served else fault_kinds.SERVICE_DEAD
+        count = f"{len(dead)} of {counted(len(state.backends), 'backend')}"
+        fault = kind(count=count, reason=f"{dead[0].name}: {dead[0].reason}", **named)
     elif unchecked:
-        text = f"backend {unchecked[0]} gets connections, although {UNCHECKED}: see {show}"
-    elif state.backends:
-        text = f"no living backend, all are draining or not ready: see {show}"
+        fault = fault_kinds.BACKEND_UNCHECKED(backend=unchecked[0], reason=UNCHECKED, **named)
     else:
-        text = (
-            f"no backend: add one ('plait backend add {service.name} PORT{project}'), or delete the service"
-        )
-    return Problem(
-        kind="service", name=service.name, project=service.project, text=text, is_warning=is_served
-    )
+        fault = (fault_kinds.SERVICE_UNREADY if state.backends else fault_kinds.SERVICE_EMPTY)(**named)
+    return fault.of("service", service.name, service.project)
 
 
 def publication_problems(
@@ -251,14 +271,14 @@ def publication_problems(
     networks = {network for network, _ in exits}
     for each in readable(Publication, records):
         if each.port is not None and each.port not in ports.hosts:
-            text = "its port is on no host: 'plait port set PORT --host HOST' puts it on one"
+            fault = fault_kinds.PUBLISHED_UNBOUND()
         elif each.floating is None and each.host is None and each.network not in networks:
-            text = "no living host has an address on its network: give one an uplink (option bridge_mappings)"
+            fault = fault_kinds.PUBLISHED_NO_UPLINK()
         elif each.floating is None and each.host is not None and (each.network, each.host) not in exits:
-            text = f"host {each.host} is not alive, or has no address on its network: see 'plait host list'"
+            fault = fault_kinds.PUBLISHED_NO_HOST(host=each.host)
         else:
             continue
-        yield Problem(kind=PUBLISHED, name=each.shown_name, project=each.project, text=text)
+        yield fault.of(PUBLISHED, each.shown_name, each.project)
     for host in hosts:
         if host.alive and host.health is not None:
             yield from (each for each in host.health.problems if each.kind == PUBLISHED)
@@ -271,11 +291,8 @@ async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Probl
         return []
     naming = (await store.snapshot(keys.containers.prefix())).items
     groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
-    text = (
-        f"the containers that it names start unfiltered on {some('host', older)} with an older agent: "
-        "upgrade it, and then restart podman's containers there"
-    )
-    return [Problem(kind="group", name=each.name, project=each.project, text=text) for each in groups]
+    fault = fault_kinds.GROUP_IGNORED(hosts=some("host", older))
+    return [fault.of("group", each.name, each.project) for each in groups]
 
 
 async def admission_problems(store: Store) -> list[Problem]:
@@ -285,11 +302,8 @@ async def admission_problems(store: Store) -> list[Problem]:
         try:
             decode(Admission, item.value)
         except Invalid as error:
-            text = (
-                f"its record can't be read ({error}), so the host's rights can't change: upgrade this host "
-                "and the managers, or delete the host and join it again"
-            )
-            found.append(Problem(kind="admission", name=key.removeprefix(keys.ADMITTED), text=text))
+            fault = fault_kinds.UNREADABLE_ADMISSION(error=error)
+            found.append(fault.of("admission", key.removeprefix(keys.ADMITTED)))
     return found
 
 
@@ -300,8 +314,8 @@ async def reported_problems(store: Store) -> list[Problem]:
         try:
             found += await _in_force(store, decode(ProblemReport, item.value))
         except Invalid as error:
-            text = f"its report can't be read ({error}): restart that program, or upgrade this one"
-            found.append(Problem(kind="reporter", name=key.removeprefix(keys.PROBLEMS), text=text))
+            fault = fault_kinds.UNREADABLE_REPORT(error=error)
+            found.append(fault.of("reporter", key.removeprefix(keys.PROBLEMS)))
     return found
 
 

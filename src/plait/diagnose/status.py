@@ -24,6 +24,7 @@ from plait.diagnose.problems import (
     PairOfHosts,
     admission_problems,
     bound_ports,
+    explained,
     group_problems,
     pairs_of,
     publication_problems,
@@ -34,7 +35,9 @@ from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
+from plait.model import components, fault_kinds
 from plait.model.entities import Host, PortState, Problem
+from plait.model.faults import Fault
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Store
@@ -44,9 +47,7 @@ from plait.store.reads import readable
 from plait.store.shared_reads import SharedReads
 
 SETTLE_S = 3.0
-NO_HOST = Problem(
-    kind="cluster", name="", text="no host is known: start an agent, or 'plait lab up' to try things out"
-)
+NO_HOST = fault_kinds.NO_HOST().of("cluster", "")
 _SETTLING = ("port", "service", PUBLISHED)
 _Subject = tuple[str, str | None, str]
 
@@ -107,7 +108,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         reported = () if health is None or self.state.lost_by else health.problems
         own = (each for each in reported if not each.peer and each.kind != PUBLISHED)
         return (
-            *(Problem(kind="host", name=name, text=text) for text in self._faults()),
+            *(fault.of("host", name) for fault in self._faults()),
             *(replace(each, kind="host", name=name, project=None) for each in own),
         )
 
@@ -121,51 +122,35 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             found[-1] += f" ('plait port list --host {self.state.host.name}' shows why)"
         return tuple(found)
 
-    def _faults(self) -> tuple[str, ...]:
-        if self.held is not None and self.held.is_by_seal:
-            return (f"keeps its flows: {self.held.reason}",)
-        if self.held is not None:
-            name = self.state.host.name
-            lacks = f", and lacks {counted(self.held.ports, 'port')} of it" if self.held.ports else ""
-            return (
-                f"keeps its flows and does not follow this store: {self.held.reason}{lacks} "
-                f"('plait store accept {name}' makes the host follow it)",
-                *(
-                    f"address {each} is a duplicate: this store allocated it to another port"
-                    for each in self.held.doubled
-                ),
-            )
-        since = since_text(self.state.silent_since)
+    def _faults(self) -> Iterator[Fault]:
+        state, held = self.state, self.held
         ports = f", {counted(self.unknown, 'port')} unknown" if self.unknown else ""
-        if self.state.lost_by:
-            by = " and ".join(self.state.lost_by)
-            return (
-                f"unreachable, its switch answers no probes from {by}{ports}: "
-                "check its power, link and switch",
+        details = since_text(state.silent_since) + ports
+        if held is not None and held.is_by_seal:
+            yield fault_kinds.STORE_FROZEN(reason=held.reason)
+        elif held is not None:
+            lacks = f", and lacks {counted(held.ports, 'port')} of it" if held.ports else ""
+            yield fault_kinds.STORE_NOT_ACCEPTED(reason=held.reason + lacks, host=state.host.name)
+            yield from (fault_kinds.DUPLICATE_ADDRESS(address=address) for address in held.doubled)
+        elif state.lost_by:
+            yield fault_kinds.HOST_UNREACHABLE(hosts=" and ".join(state.lost_by), details=ports)
+        elif state.health is not None:
+            if not state.alive:
+                yield fault_kinds.SWITCH_NOT_SET_UP()
+            yield from (
+                components.fault_of(name, text) for name, text in state.health.components if text != "ok"
             )
-        if self.state.agentless is not None and self.state.health is None:
-            if self.state.alive:
-                return (f"no controller drives it{ports}: see 'plait controller list'",)
-            return (
-                f"not connected to a controller{since}{ports}: see 'ovs-vsctl show' there, "
-                "or 'plait host delete' it",
-            )
-        if not self.state.alive and self.state.health is None and self.state.host.is_unattended:
-            return (
-                f"agent down{since}{ports}: its switch still forwards by outdated flows; start its agent, or "
-                "restore its connection to the store",
-            )
-        if not self.state.alive and self.state.health is None:
-            otherwise = "'plait host delete' it" if self.has_store else "check its power and link"
-            return (f"not alive{since}{ports}: start its agent, or {otherwise}",)
-        found: list[str] = []
-        if not self.state.alive:
-            found.append("its agent runs, but could not set up the switch yet")
-        if self.state.health is None:
-            found.append(f"its agent does not report{since}{ports}: it is stopped, or has only just started")
+        elif state.agentless is not None and state.alive:
+            yield fault_kinds.NO_CONTROLLER(details=ports)
+        elif state.agentless is not None:
+            yield fault_kinds.SWITCH_DISCONNECTED(details=details)
+        elif state.alive:
+            yield fault_kinds.AGENT_SILENT(details=details)
+        elif state.host.is_unattended:
+            yield fault_kinds.AGENT_DOWN(details=details)
         else:
-            found.extend(f"{name}: {state}" for name, state in self.state.health.components if state != "ok")
-        return tuple(found)
+            alternative = "'plait host delete' it" if self.has_store else "check its power and link"
+            yield fault_kinds.HOST_DEAD(details=details, alternative=alternative)
 
 
 _OF_FEATURES = list(features.STATUS)
@@ -194,19 +179,20 @@ class Overview(msgspec.Struct, frozen=True):
     @property
     def verdict(self) -> tuple[Problem, ...]:
         """All problems, causes before their effects."""
-        return (
-            *(Problem(kind="store", name="", text=text) for text in self.problems),
+        problems = (
+            *(fault_kinds.STORE.quoting(text).of("store", "") for text in self.problems),
             *(() if self.hosts else (NO_HOST,)),
             *(each for host in self.hosts for each in host.own_problems),
             *self._paths(),
             *(each.problem for host in self.hosts for each in host.faulty),
             *(
-                Problem(kind=each.kind, name=each.name, project=each.project, text=text)
+                fault.of(each.kind, each.name, each.project)
                 for each in self.of_features
-                for text in each.problems
+                for fault in each.problems
             ),
             *self.others,
         )
+        return tuple(explained(problems))
 
     @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
@@ -217,17 +203,18 @@ class Overview(msgspec.Struct, frozen=True):
         """Yield each fault between two hosts once. A host without an agent is a problem by itself."""
         silent = {pair.hosts: pair for pair in self.pairs if not pair.answers}
         for (one, two), pair in silent.items():
-            text = f"no answer{since_text(pair.since)}: 'plait doctor' on both names the firewall rule"
-            yield Problem(kind="path", name=one, peer=two, text=text)
+            yield fault_kinds.MESH_SILENT(details=since_text(pair.since)).of("path", one, peer=two)
         states = (host.state for host in self.hosts)
         running = {each.host.name: each.health for each in states if each.alive and each.health is not None}
         found = {
-            replace(each, kind="path", name=min(name, each.peer), peer=max(name, each.peer), project=None): 0
+            (min(name, each.peer), max(name, each.peer), each.text): each
             for name, health in running.items()
             for each in health.problems
             if each.peer in running
         }
-        yield from (each for each in found if (each.name, each.peer) not in silent)
+        for (one, two, _), problem in found.items():
+            if (one, two) not in silent:
+                yield replace(problem, kind="path", name=one, peer=two, project=None)
 
 
 async def overview(store: Store) -> Overview:

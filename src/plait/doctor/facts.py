@@ -22,6 +22,7 @@ from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import LiveHost, Network, Subnet
+from plait.model.faults import split_message
 from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
@@ -85,9 +86,9 @@ def advice(problem: str, remedy: str) -> Finding:
 
 
 def error_of(message: str) -> Finding:
-    """Return the finding for one of Plait's messages, whose remedy follows the last colon."""
-    problem, _, remedy = message.rpartition(": ")
-    return error(problem, remedy) if problem else error(message, "read the agent's log")
+    """Return the finding for the message of one of Plait's errors."""
+    problem, remedy = split_message(message)
+    return error(problem, remedy or "read the agent's log")
 
 
 @dataclass(frozen=True, slots=True)

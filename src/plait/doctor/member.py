@@ -13,8 +13,9 @@ from plait.cluster import local_faults, machine, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.standby import Copies
 from plait.cluster.standby_keeper import Keeper
+from plait.model import fault_kinds
 from plait.model.codec import encode
-from plait.model.entities import LiveHost, Problem, ProblemReport
+from plait.model.entities import LiveHost, ProblemReport
 from plait.net.notify import Notifier
 from plait.retry import Retry
 from plait.store import keys
@@ -70,19 +71,15 @@ class StandbyCopies(Part):
 
     async def _pause(self) -> None:
         if (newer := self._copies.newer).exists():
-            text = (
-                f"the store lacks changes that {newer} has: get them back there with 'plait cluster recover "
-                f"--force --from {newer}', or give them up by renaming that file"
-            )
-            self._engine.faults.set("newer copy", text, is_warning=True)
+            self._engine.faults.set("newer copy", fault_kinds.NEWER_COPY(file=newer))
         else:
             self._engine.faults.clear("newer copy")
         await asyncio.sleep(CHECK_EVERY_S)
 
     def _report(self, reason: str) -> None:
         if reason:
-            text = f"its standby copy can't be written ({reason}): check the disk of {self._copies.folder}"
-            self._engine.faults.set("standby copy", text, is_warning=True)
+            fault = fault_kinds.STANDBY_UNSAVED(reason=reason, folder=self._copies.folder)
+            self._engine.faults.set("standby copy", fault)
         else:
             self._engine.faults.clear("standby copy")
 
@@ -112,7 +109,7 @@ async def wait_while_cloned(config: Config, address: str) -> None:
             log.error("this machine is a clone, waiting", reason=text)
             notifier.ready(text)
         notifier.waiting(text)
-        problem = Problem(kind="clone", name=f"of {config.host} at {address}", text=text, is_warning=True)
+        problem = fault_kinds.CLONE.quoting(text).of("clone", f"of {config.host} at {address}")
         report = encode(ProblemReport(reporter="clone", problems=(problem,)))
         with suppress(StoreError):
             async with closed_after(open_store(config.store)) as store:

@@ -9,6 +9,8 @@ import asyncio
 import re
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from plait.agent.engine import Engine
 from plait.agent.faults import Faults
 from plait.agent.options.config import Config
@@ -16,6 +18,7 @@ from plait.agent.options.option import ConfigError
 from plait.agent.part import Part
 from plait.doctor.examination import findings_of
 from plait.doctor.facts import Finding, error_of, gather_local, warning
+from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port, Problem
 
 CHECKS = ("kernel", "disk", "switch", "underlay", "membership", "certificates", "conntrack", "endpoints")
@@ -56,8 +59,8 @@ class SelfChecks(Part):
 
 
 def _problem(faults: Faults, check: str, finding: Finding) -> Problem:
-    text = f"{finding.problem}: {finding.remedy}"
-    return faults.problem(text, is_warning=finding.severity == "warning", check=check)
+    fault = fault_kinds.SELF_CHECK(finding_of_the_doctor=finding.problem, remedy=finding.remedy)
+    return replace(faults.problem(fault), is_warning=finding.severity == "warning", check=check)
 
 
 def _identity(problem: Problem) -> str:

@@ -749,8 +749,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     """A declared object that is not in force, or that was seen to fail.
 
     `kind` and `name` identify the object; `project` is None for the cluster's own objects. `text` has the
-    fault, and after its last colon the remedy. `is_warning`: the object still works, at least in part.
-    `peer`: the other host, for a path between two. `check`: the check of `plait doctor` that has found it.
+    fault and its remedy. `is_warning`: the object still works, at least in part. `peer`: the other host, for
+    a path between two. The other fields are as in `faults.py`; an older agent's report has no `code`.
     """
 
     kind: str
@@ -760,6 +760,9 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     is_warning: bool = False
     peer: str = ""
     check: str = ""
+    code: str = ""
+    remedy: str = ""
+    explained_by: tuple[str, ...] = ()
 
 
 Barriers = tuple[tuple[str, int], ...]

@@ -14,6 +14,7 @@ from plait.features.metrics.agent import cluster_samples
 from plait.features.metrics.exposition import text
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born
+from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import (
     DISABLES,
@@ -147,7 +148,12 @@ def test_why_finds_the_published_port_of_a_service_by_its_name(world, refused) -
 
 def test_a_path_is_one_problem_and_none_when_a_host_is_dead(world) -> None:
     for host, peer in (("h1", "h2"), ("h2", "h1")):
-        world.put(health(host, Faults(host).problem("no packets: open the firewall", peer=peer)))
+        world.put(
+            health(
+                host,
+                Faults(host).problem(fault_kinds.UNCODED.quoting("no packets: open the firewall"), peer=peer),
+            )
+        )
     assert problems(world) == [("path", "h1", "error")]
     assert "h1 and h2: no packets" in world("status").out
     world.ok("host", "set", "h2", "--label", "rack=1")
@@ -176,7 +182,7 @@ def test_a_published_port_without_a_listener_is_a_problem_of_its_project_and_not
 
 def test_a_project_sees_its_own_problems_and_no_details_of_hosts(world) -> None:
     kill(world, "a")
-    world.put(health("h2", Faults("h2").problem("secret: secret")))
+    world.put(health("h2", Faults("h2").problem(fault_kinds.UNCODED.quoting("secret: secret"))))
     for project, kinds in (("default", ["host", "service"]), ("other", ["host"])):
         seen = in_store(world, lambda store, project=project: SharedVerdict(store).at(1, project)).problems
         assert [each["kind"] for each in seen] == kinds
@@ -201,12 +207,12 @@ async def test_ports_that_come_up_one_after_the_other_are_no_problem(monkeypatch
 def test_an_agent_reports_a_bounded_number_of_faults_with_errors_first() -> None:
     faults, reports = Faults("h1"), []
     faults.on_change = reports.append
-    faults.replace("many", [faults.problem(f"{n}", is_warning=True) for n in range(2 * MAX_REPORTED)])
+    faults.replace("many", [faults.problem(fault_kinds.STALE_NAT(error=n)) for n in range(2 * MAX_REPORTED)])
     for _ in range(2):
-        faults.set("one", "broken")
+        faults.set("one", fault_kinds.UNCODED.quoting("broken"))
     faults.clear("many")
     assert [(len(each), each[0].text) for each in reports] == [
-        (MAX_REPORTED, "0"),
+        (MAX_REPORTED, fault_kinds.STALE_NAT(error=0).text),
         (MAX_REPORTED, "broken"),
         (1, "broken"),
     ]

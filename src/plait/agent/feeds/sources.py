@@ -18,6 +18,7 @@ import structlog
 
 from plait import features
 from plait.agent.faults import Faults
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port
@@ -31,7 +32,6 @@ from plait.store.view_loader import GroupSource, Items, RecordDecoder, Source, V
 
 log = structlog.get_logger("plait.intent")
 
-_REMEDY = "upgrade this host, or repair the record ('plait audit')"
 
 _TOGETHER = MAX_COMMIT_OPS // 2
 
@@ -48,7 +48,7 @@ class ReportingDecoder(RecordDecoder):
         if self.refused.get(name) != reason:
             self.refused[name] = reason
             log.error("record refused, keeping the former one", record=name, reason=reason)
-            self._faults.set(f"record {name}", f"the record of {name} is refused ({reason}): {_REMEDY}")
+            self._faults.set(f"record {name}", fault_kinds.REFUSED_RECORD(name=name, reason=reason))
 
     def forget(self, kind: type[Entity], id: str) -> None:
         name = f"{kind.kind} {id}"

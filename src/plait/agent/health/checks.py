@@ -26,7 +26,7 @@ from plait.agent.replica.records import ReplicaRecords
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.model import codec
+from plait.model import codec, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.services import Backend, BackendHealth
@@ -179,9 +179,7 @@ class HealthChecks(Part):
             self._engine.faults.clear("health checks")
         except OSError as error:
             log.warning("health can't be checked, trying again", reason=str(error))
-            self._engine.faults.set(
-                "health checks", f"backends can't be checked ({error}): restart the agent"
-            )
+            self._engine.faults.set("health checks", fault_kinds.BACKENDS_UNCHECKED(error=error))
             sockets = iter([None] * len(probes))
         for each in due:
             asking = [ask(probe, next(sockets)) for probe in each.checked.probes]

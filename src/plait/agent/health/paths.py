@@ -19,6 +19,7 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.apps.transport import way_to
 from plait.flows.punt import Punt
+from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Port, Problem, Subnet, Transport
 from plait.model.external import HostSnatAddresses, silent_gateway
 from plait.model.host_uplink import is_host_uplink
@@ -135,11 +136,9 @@ class PathProbes(Part):
         silent, problem = self._probes.silent, self._engine.faults.problem
         for host, transport, size_bytes in sorted(silent):
             if size_bytes == MIN_BYTES:
-                text = f"{transport} tunnels carry no packets: 'plait doctor' on both names the firewall rule"
-                yield problem(text, peer=host, check="tunnels")
+                yield problem(fault_kinds.TUNNELS_SILENT(transport=transport), peer=host)
             elif _Echo(host, transport, MIN_BYTES) not in self._probes.suspects:
-                text = f"{transport} tunnels lose packets of {size_bytes} bytes: run 'plait doctor mtu'"
-                yield problem(text, peer=host, check="mtu")
+                yield problem(fault_kinds.TUNNELS_TOO_SMALL(transport=transport, size=size_bytes), peer=host)
 
 
 class UnheardHosts(Part):
@@ -155,9 +154,7 @@ class UnheardHosts(Part):
         self._leased = leased
         self._engine = engine
         self._inspect = inspect
-        self._text = (
-            f"gossip is blocked: allow UDP and TCP {port} in both directions ('plait doctor' shows where)"
-        )
+        self._fault = fault_kinds.GOSSIP_BLOCKED(port=port)
         self._unheard = UnansweredProbes[str](GOSSIP_ROUNDS)
 
     async def run(self) -> None:
@@ -170,9 +167,7 @@ class UnheardHosts(Part):
             heard = {each["name"] for each in members if each["state"] != "dead"}
             self._unheard.sent(known - heard - {view.host} if members else ())
             silent = sorted(self._unheard.silent)
-            faults.replace(
-                "gossip", (faults.problem(self._text, peer=each, check="gossip") for each in silent)
-            )
+            faults.replace("gossip", (faults.problem(self._fault, peer=each) for each in silent))
             await asyncio.sleep(GOSSIP_ROUND_S)
 
 
@@ -245,6 +240,8 @@ class GatewayProbes(Part):
 
     def _problem(self, gateway: _Gateway, probe: _GatewayProbe) -> Problem:
         return self._engine.faults.problem(
-            f"{silent_gateway(gateway.address, probe.network)} {probe.sender.address}: "
-            "check the uplink and its VLAN; if the provider drops unknown MACs, use the host uplink instead"
+            fault_kinds.GATEWAY_SILENT(
+                gateway_does_not_answer=silent_gateway(gateway.address, probe.network),
+                address=probe.sender.address,
+            )
         )

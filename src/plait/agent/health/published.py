@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.model import fault_kinds
 from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
@@ -112,7 +113,7 @@ def _served(
 def _problem(publication: Publication, port: Port, listeners: Collection[ListeningSocket]) -> Problem:
     number, endpoint = publication.target_port, (*port.aliases, port.name)[0]
     if bound := sorted(each.address for each in listeners if each.port == number):
-        text = f"{endpoint!r} listens at port {number} only on {bound[0]}: bind its server to all addresses"
+        fault = fault_kinds.PUBLISHED_LOCAL(endpoint=endpoint, port=number, address=bound[0])
     else:
-        text = f"nothing listens at port {number} in {endpoint!r}: start its server, or publish another port"
-    return Problem(kind="published", name=publication.shown_name, project=publication.project, text=text)
+        fault = fault_kinds.PUBLISHED_CLOSED(endpoint=endpoint, port=number)
+    return fault.of("published", publication.shown_name, publication.project)

@@ -25,7 +25,7 @@ from plait.intent import Intent, IntentError, PortSpec
 from plait.intent.commit import spares
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import candidate_subnets, subnet_around
-from plait.model import spelling
+from plait.model import fault_kinds, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port, Subnet
 from plait.model.external import Publication
@@ -211,7 +211,9 @@ class OwnPorts(Part):
                 self.records.settle(surplus)
             await self.addresses.refill()
             self._is_late = False
-            self._faults.replace("replica", map(self._faults.problem, dict.fromkeys(self.writer.problems)))
+            self._faults.set(
+                "replica", *map(fault_kinds.CHANGE_REFUSED.quoting, dict.fromkeys(self.writer.problems))
+            )
 
     async def stored(self) -> bool:
         """Wait until a store that answers has all changes, so that a user's next command finds them."""
@@ -236,8 +238,8 @@ class OwnPorts(Part):
         if self._disk is None:
             return True
         await self._disk.sync()
-        text = f"the replica can't be saved ({self._disk.problem}): free some space at {self._disk.path}"
-        self._faults.replace("replica's disk", [self._faults.problem(text)] if self._disk.problem else ())
+        fault = fault_kinds.REPLICA_UNSAVED(reason=self._disk.problem, path=self._disk.path)
+        self._faults.replace("replica's disk", [self._faults.problem(fault)] if self._disk.problem else ())
         return self._disk.problem is None
 
     def allow_writes(self, is_allowed: bool) -> None:

@@ -26,6 +26,7 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
+from plait.model import fault_kinds
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
 from plait.net.isolation import seal
@@ -469,5 +470,4 @@ def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:
         bridge=shared[0],
         way_out=way_out,
     )
-    text = f"OVN uses the same conntrack zones on {shared[0]}: {way_out} and this agent"
-    faults.set("zones", text, is_warning=True)
+    faults.set("zones", fault_kinds.SHARED_ZONES(bridge=shared[0], remedy=way_out))

@@ -24,6 +24,7 @@ from plait.apps.mappings import (
     udp_connections,
 )
 from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
+from plait.model import fault_kinds
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, Number
@@ -143,8 +144,7 @@ class Mappings(Part):
         refused = await self._conntrack.delete(still_gone)
         for error in refused:
             log.warning("connections of a translation can't be flushed", reason=error.text)
-            text = f"connections of a removed NAT rule stay open ({error.text}): restart their endpoints"
-            self._engine.faults.set("translations", text, is_warning=True)
+            self._engine.faults.set("translations", fault_kinds.STALE_NAT(error=error.text))
         if not refused:
             self._engine.faults.clear("translations")
             log.info("translations forgotten", mappings=sorted(each.owner for each in gone))
@@ -259,7 +259,6 @@ class RemovedBackends(Part):
         self._engine.faults.clear("removed backends")
         for error in await self._conntrack.delete(still_gone):
             log.warning("connections to a backend can't be forgotten", reason=error.text)
-            text = f"connections to a removed backend stay open ({error.text}): restart their clients"
-            self._engine.faults.set("removed backends", text, is_warning=True)
+            self._engine.faults.set("removed backends", fault_kinds.STALE_BACKEND(error=error.text))
         self._gone -= gone
         log.info("backends abandoned", connections=len(gone))

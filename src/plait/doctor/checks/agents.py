@@ -14,24 +14,10 @@ from plait.diagnose.status import HostOverview
 from plait.doctor.facts import Facts, Finding, Results, error, error_of, warning
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
+from plait.model import components
 from plait.model.entities import Problem
 
 _LOG = "journalctl -u plait-agent"
-_REMEDIES = {
-    "store": "start the store, or correct option store",
-    "view": "fix the store or the switch, for which the agent waits",
-    "disk": "free disk space for state_dir",
-    "switch database": f"check that Open vSwitch runs, and read the agent's log ({_LOG})",
-    "switch flows": f"check that ovs-vswitchd runs, restart the agent, and read its log ({_LOG})",
-    "reach by watch": "start the store, or correct option store",
-    "reach by gossip": "free the port of gossip, or choose another on all hosts (option gossip_port)",
-    "reach by evpn": "start GoBGP, or correct option gobgp",
-}
-_END_IN_REMEDY = (
-    *("tunnels", "uplinks", "encryption", "kernel datapath", "host name", "direct", "mesh"),
-    *("addresses outside", "mtu", "container names"),
-)
-"""Components whose state names the remedy."""
 _LEAST_FREE_BYTES = 16 << 20
 
 _EXAMINED = ("store", "cluster", "host", "path", "port")
@@ -58,9 +44,8 @@ async def agent(facts: Facts) -> Results:
         explained: tuple[str, ...] = ("kernel datapath",)
         explained += ("switch database", "switch flows", "view") if is_switch_away else ()
         explained += ("store", "reach by watch", "view") if isinstance(facts.cluster, Exception) else ()
-        for finding in _components(status["components"]):
-            if not finding.problem.startswith(explained):
-                yield finding
+        for finding in _components(status["components"], but=explained):
+            yield finding
 
 
 async def disk(facts: Facts) -> Results:
@@ -96,7 +81,7 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
         remedy = f"correct option store, restore a newer backup, or 'plait store accept {name}'"
         yield error(f"{name} does not follow this store: {host.held.reason}", remedy)
     elif state.lost_by or (state.health is None and state.agentless is not None):
-        yield error_of(f"{name}: {host.problems[0]}")
+        yield _finding(host.own_problems[0])
     elif state.health is None and not is_here:
         problem = f"the agent of {name} does not run{since_text(state.silent_since)}"
         yield error(problem, f"start it and run plait doctor there, or 'plait host delete {name}'")
@@ -113,15 +98,19 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
         yield warning(f"{name} has {counted(counts['down'], 'port')} down", remedy)
 
 
-def _components(states: Mapping[str, str]) -> Iterator[Finding]:
+def _components(states: Mapping[str, str], but: Collection[str] = ()) -> Iterator[Finding]:
     unwell = {name: state for name, state in states.items() if state != "ok"}
     # An agent that waits for its view has not started its other parts: both follow from the rest.
     causes = {name: state for name, state in unwell.items() if name != "view" and state != STARTING}
     for name, state in (causes or unwell).items():
-        if name in _END_IN_REMEDY and ": " in state:
-            yield error_of(f"{name}: {state}")
-        else:
-            yield error(f"{name}: {state}", _REMEDIES.get(name, f"read the agent's log ({_LOG})"))
+        if name not in but:
+            fault = components.fault_of(name, state)
+            yield error(fault.text.removesuffix(f": {fault.remedy}"), fault.remedy)
+
+
+def _finding(problem: Problem) -> Finding:
+    line = line_of(problem).removesuffix(f": {problem.remedy}")
+    return (warning if problem.is_warning else error)(line, problem.remedy)
 
 
 async def status(facts: Facts) -> Results:
@@ -143,9 +132,6 @@ def findings(facts: Facts, *, fresh: Collection[str], is_explained: bool) -> Ite
         return not is_explained or problem.kind not in _EXAMINED
 
     problems = list(filter(is_new, facts.need_cluster().overview.verdict))
-    for each in problems[:_SHOWN]:
-        line = line_of(each)
-        found = error_of(line) if ": " in each.text else Finding("error", line, "see 'plait status'")
-        yield Finding("warning" if each.is_warning else "error", found.problem, found.remedy)
+    yield from map(_finding, problems[:_SHOWN])
     if more := len(problems[_SHOWN:]):
         yield Finding("error", f"{counted(more, 'more problem')}", "'plait status -o json' lists all")

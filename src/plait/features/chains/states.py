@@ -9,7 +9,9 @@ from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
 from plait.intent.ports.port_status import not_ready, read_statuses
+from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port
+from plait.model.faults import FaultKind
 from plait.model.reachability import not_lost
 from plait.store import keys
 from plait.store.api import Store
@@ -18,6 +20,14 @@ from plait.store.reads import read_all, readable
 FunctionCondition = Literal["passing", "bypassed", "dropping"]
 """The fate of packets that come to a function, from best to worst."""
 CONDITIONS: tuple[FunctionCondition, ...] = get_args(FunctionCondition)
+
+FUNCTION_DEAD = FaultKind(
+    "function-dead",
+    "function {function!r} has no living member, so it {effect}",
+    "'plait function show {function} --project {project}' shows why",
+    explained_by=fault_kinds.HOST_FAILURES,
+    layout=fault_kinds.IN_BRACKETS,
+)
 
 
 class MemberState(msgspec.Struct, frozen=True):
@@ -87,9 +97,11 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
 def _overview(chain: Chain, steps: list[tuple[Function, list[MemberState]]]) -> ObjectOverview:
     conditions = [condition_of(*step) for step in steps]
     problems = (
-        f"function {function.name!r} has no living member, so it "
-        f"{'is bypassed' if condition == 'bypassed' else 'drops all packets'} "
-        f"('plait function show {function.name} --project {function.project}' shows why)"
+        FUNCTION_DEAD(
+            function=function.name,
+            project=function.project,
+            effect="is bypassed" if condition == "bypassed" else "drops all packets",
+        )
         for (function, _), condition in zip(steps, conditions, strict=True)
         if condition != "passing"
     )

@@ -24,6 +24,7 @@ from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
 from plait.features.devices.view import DEVICE_KEY, Desired, ServesDevices, desired
 from plait.model.entities import Port
+from plait.model.faults import FaultKind
 from plait.model.view.records import Change, Key
 from plait.net.host_uplink.link import public_addresses
 from plait.net.threads import to_its_end
@@ -37,6 +38,11 @@ POLL_S = 2.0
 SURVEY_S = 60.0
 """The interval at which the host's address and firewall are read, unless the firewall drops the tunnels."""
 _FAULT = "devices"
+
+UNSERVED = FaultKind("devices-unserved", "the host can't end the tunnels of devices", "read the agent's log")
+FIREWALLED = FaultKind(
+    "devices-firewalled", "the host's firewall drops the tunnels of devices", "open the port", is_warning=True
+)
 
 
 class DeviceServer(Part):
@@ -161,10 +167,8 @@ class DeviceServer(Part):
         if problem and problem != self._problem:
             log.warning("devices can't be served, trying again", reason=problem)
         self._problem, faults = problem, self._engine.faults
-        texts = ((problem, False), (warning, True))
-        faults.replace(
-            _FAULT, [faults.problem(text, is_warning=is_warning) for text, is_warning in texts if text]
-        )
+        messages = ((UNSERVED, problem), (FIREWALLED, warning))
+        faults.set(_FAULT, *(kind.quoting(message) for kind, message in messages if message))
 
 
 def parts(driver: Driver) -> Iterator[Part]:

@@ -9,6 +9,7 @@ from plait.features.devices.model import SESSION_S, Device, DeviceHost
 from plait.features.devices.records import DEVICE, REPORT
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import LiveHost, Port
+from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
 from plait.store import keys
 from plait.store.api import Store
@@ -18,6 +19,11 @@ Condition = Literal["connected", "idle", "expired", "down"]
 """`connected`: the last handshake is recent. `idle`: the device may connect. `down`: it can't."""
 CONDITIONS: tuple[Condition, ...] = get_args(Condition)
 
+_CHOOSE = "choose its hosts with 'plait device set {device} --host HOST'"
+DAMAGED = FaultKind("device-damaged", "its port {damage}", "delete the device, and add it again")
+MISPLACED = FaultKind("device-misplaced", "its port is on none of its hosts", _CHOOSE)
+HOST_DELETED = FaultKind("device-host-deleted", "its host {host!r} was deleted", _CHOOSE)
+
 
 class DeviceState(NamedTuple):
     """`reason`: why it is down. `fault`: a mistake in its records, which no agent reports."""
@@ -26,7 +32,7 @@ class DeviceState(NamedTuple):
     port: Port | None
     condition: Condition
     reason: str
-    fault: str
+    fault: Fault | None
     shook_hands_at: int | None
 
 
@@ -51,14 +57,14 @@ async def read_states(store: Store, devices: Sequence[Device]) -> list[DeviceSta
         last = max((each.handshakes.get(device.id, 0) for each in reports.values()), default=0)
         fault = _fault(device, port, deleted)
         reason = (
-            fault
+            str(fault)
             if port is None
             else _obstacle(port, reports) or not_ready(port, living, statuses.get(port.id))
         )
         condition: Condition = "down" if reason else "connected" if now - last < SESSION_S else "idle"
         if device.is_expired(now):
-            condition, reason, fault = "expired", "", ""
-        return DeviceState(device, port, condition, reason or fault, fault, last or None)
+            condition, reason, fault = "expired", "", None
+        return DeviceState(device, port, condition, reason or str(fault or ""), fault, last or None)
 
     return list(map(state, devices))
 
@@ -68,19 +74,17 @@ def _obstacle(port: Port, reports: Mapping[str, DeviceHost]) -> str:
     return "" if report is None else report.problem and f"host {report.host!r}: {report.problem}"
 
 
-def _fault(device: Device, port: Port | None, deleted: set[str]) -> str:
-    again = "delete the device, and add it again"
-    choose = f"choose its hosts with 'plait device set {device.name} --host HOST'"
+def _fault(device: Device, port: Port | None, deleted: set[str]) -> Fault | None:
     if port is None:
-        return f"its port is missing: {again}"
+        return DAMAGED(damage="is missing")
     if port.device != device.link:
-        return f"its port has another interface than {device.link}: {again}"
+        return DAMAGED(damage=f"has another interface than {device.link}")
     if lost := [each for each in device.addresses if each not in port.ips]:
-        return f"its port no longer has {lost[0]}, which is in the client's file: {again}"
+        return DAMAGED(damage=f"no longer has {lost[0]}, which is in the client's file")
     if port.host not in device.hosts:
-        return f"its port is on none of its hosts: {choose}"
+        return MISPLACED(device=device.name)
     gone = sorted(deleted.intersection(device.hosts))
-    return f"its host {gone[0]!r} was deleted: {choose}" if gone else ""
+    return HOST_DELETED(host=gone[0], device=device.name) if gone else None
 
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:

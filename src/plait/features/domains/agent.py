@@ -31,6 +31,7 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.domains import DOMAIN_RULES, covering, is_public
 from plait.model.entities import LiveHost, Port
+from plait.model.faults import FaultKind
 from plait.model.policy import Action, Group, Rule
 from plait.model.slots import slots_of
 from plait.model.view.lens import Lens
@@ -47,6 +48,25 @@ MAX_OF_HOST = 16384
 EVICTED_AT_ONCE = 512
 SWEEP_S = 60.0
 LOGGED_PER_S = 20
+
+NO_RESOLVER = FaultKind(
+    "domains-no-resolver",
+    "rules with domains allow nothing without the resolver",
+    "turn on options dns and host_services",
+)
+FULL = FaultKind(
+    "domains-full",
+    "DNS answers are refused, because rules with domains allow {of_group} addresses for a security group and "
+    "{of_host} for a host",
+    "allow large providers by their prefixes, or restart the containers that have resolved so many",
+    is_warning=True,
+)
+NO_EXPIRY = FaultKind(
+    "domains-no-expiry",
+    "addresses of domains don't expire, because connections can't be listed ({error})",
+    "run 'plait doctor'",
+    is_warning=True,
+)
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -93,11 +113,10 @@ class DomainRules(Part):
     def _report_unused_rules(self) -> None:
         """Report the rules that open nothing, because their ports' queries don't reach the resolver."""
         groups, faults = list(self._view.sets("domain rules")), self._engine.faults
-        texts = list(bypass.problems(Lens(self._view), groups))
         if groups and not self._has_resolver:
-            remedy = "turn on options dns and host_services"
-            texts = [f"rules with domains allow nothing without the resolver: {remedy}"]
-        faults.replace("domain rules", map(faults.problem, texts))
+            faults.set("domain rules", NO_RESOLVER())
+        else:
+            faults.set("domain rules", *bypass.problems(Lens(self._view), groups))
 
     def _log_refusal(self, refused: RefusedName) -> None:
         if (port := self._view.get(Port, refused.port)) is None:
@@ -191,12 +210,9 @@ class DomainRules(Part):
         if not self._full_groups(records):
             return True
         self._refused_at = time.monotonic()
-        text = (
-            f"DNS answers are refused, because rules with domains allow {MAX_OF_GROUP:,} addresses for a "
-            f"security group and {MAX_OF_HOST:,} for a host: allow large providers by their prefixes, or "
-            "restart the containers that have resolved so many"
+        self._engine.faults.set(
+            "domain addresses", FULL(of_group=f"{MAX_OF_GROUP:,}", of_host=f"{MAX_OF_HOST:,}")
         )
-        self._engine.faults.set("domain addresses", text, is_warning=True)
         return False
 
     # -- expiry
@@ -234,8 +250,7 @@ class DomainRules(Part):
                 self._rundir, set[int]().union(*zones.values()), is_userspace=is_userspace
             )
         except (AppctlError, Unreachable) as error:
-            text = f"addresses of domains don't expire, because connections can't be listed ({error})"
-            self._engine.faults.set("domain expiry", f"{text}: run 'plait doctor'", is_warning=True)
+            self._engine.faults.set("domain expiry", NO_EXPIRY(error=error))
             return []
         self._engine.faults.clear("domain expiry")
         unchanged = [each for each in records if self._known(each) == each]

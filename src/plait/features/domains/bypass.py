@@ -7,6 +7,7 @@ from ipaddress import ip_address
 from plait.intent.errors import some
 from plait.model.docker import is_of_docker
 from plait.model.entities import DhcpOption, Port, Subnet
+from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import LINK_LOCAL_V6, RESOLVERS, resolver_of
 from plait.model.view.lens import Lens
 
@@ -15,31 +16,38 @@ KINDS = frozenset({"domain rules", "ports of group", "port", "subnet"})
 _DNS_OPTION = {4: 6, 6: 23}
 """By IP version: RFC 2132, section 3.8, and RFC 3646, section 3."""
 
+BYPASSED = FaultKind(
+    "domains-bypassed",
+    "rules with domains open no address for {ports}, because DNS server {server} comes before the host's "
+    "resolver",
+    "remove it from {setting}",
+)
 
-def problems(lens: Lens, groups: list[str]) -> Iterator[str]:
+
+def problems(lens: Lens, groups: list[str]) -> Iterator[Fault]:
     """Yield a problem for each setting that leads ports of these groups (ids) past the resolver.
 
     Docker's containers don't count, because they get their DNS servers from Docker.
     """
     members = (each for id in groups for each in lens.members("ports of group", id).values())
-    affected = defaultdict[str, set[str]](set)
+    affected = defaultdict[tuple[str, str], set[str]](set)
     for port in members:
         if isinstance(port, Port) and not is_of_docker(port):
             for cause in _causes(lens, port):
                 affected[cause].add(port.name)
-    for cause, names in sorted(affected.items()):
-        yield f"rules with domains open no address for {some('port', list(names))}, because {cause}"
+    for (server, setting), names in sorted(affected.items()):
+        yield BYPASSED(ports=some("port", list(names)), server=server, setting=setting)
 
 
-def _causes(lens: Lens, port: Port) -> Iterator[str]:
+def _causes(lens: Lens, port: Port) -> Iterator[tuple[str, str]]:
     if (network := lens.network(port.network)) is None:
         return
     subnets, own = lens.subnets(network.id), {each.subnet for each in port.addresses}
-    ours = {None, *RESOLVERS, LINK_LOCAL_V6, *(resolver_of(network, each) for each in subnets)}
+    ours = {*RESOLVERS, LINK_LOCAL_V6, *(resolver_of(network, each) for each in subnets)}
     for subnet in (each for each in subnets if each.id in own):
         server, setting = _first_server(port, subnet)
-        if server not in ours:
-            yield f"DNS server {server} comes before the host's resolver: remove it from {setting}"
+        if server is not None and server not in ours:
+            yield server, setting
 
 
 def _first_server(port: Port, subnet: Subnet) -> tuple[str | None, str]:

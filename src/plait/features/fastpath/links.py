@@ -38,6 +38,7 @@ from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
 from plait.model import qos
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
+from plait.model.faults import FaultKind
 from plait.model.segments import place_of
 from plait.model.view.lens import Lens
 from plait.model.view.metering import FLOATING
@@ -55,6 +56,11 @@ log = structlog.get_logger("plait.fastpath")
 TICK_S = 0.1
 CALM_S = 2.0
 """The time without bulk to elsewhere after which packets may be larger."""
+
+UNFOLLOWED = FaultKind("fast-path-links", "devices can't be followed ({error})", "restart the agent")
+UNCONNECTED = FaultKind(
+    "fast-path-link", "device {device} can't be connected to the switch ({error})", "restart its endpoint"
+)
 
 
 def _is_limited(view: View, port: Port) -> bool:
@@ -199,9 +205,7 @@ class FastPathLinks(Part):
                     await self._follow_all(changes)
             except OSError as error:
                 log.warning("devices can't be followed, trying again", reason=str(error))
-                self._engine.faults.set(
-                    "fast path links", f"devices can't be followed ({error}): restart the agent"
-                )
+                self._engine.faults.set("fast path links", UNFOLLOWED(error=error))
 
     async def _follow_all(self, changes: socket.socket) -> None:
         """Follow all devices. Also raises OSError if the kernel's notifications overflowed."""
@@ -257,8 +261,7 @@ class FastPathLinks(Part):
         except (OSError, LinkUnusable) as error:
             log.warning("device can't be led to the switch", device=device, reason=str(error))
             if links.exists(device):
-                text = f"device {device} can't be connected to the switch ({error}): restart its endpoint"
-                self._engine.faults.set(f"fast path link {device}", text)
+                self._engine.faults.set(f"fast path link {device}", UNCONNECTED(device=device, error=error))
 
     async def _join(self, programs: Programs, states: Mapping[str, LinkState]) -> dict[str, str]:
         """Give devices their MTUs and links, and let their ports learn. Return why that failed for some."""

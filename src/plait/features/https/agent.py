@@ -14,6 +14,7 @@ import msgspec
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.driver import Driver
 from plait.agent.part import Part
+from plait.features.https.faults import LEFTOVERS
 from plait.features.https.model import ABILITY
 from plait.features.https.settings import (
     COMPONENT,
@@ -134,9 +135,8 @@ class ProxyCalls(Part):
             await self._loaded().remove()
             self._unfinished.unlink(missing_ok=True)
         except _FAILURES as error:
-            problem = f"the proxy is not removed whole ({error}): run 'plait proxy remove' again"
-            faults.set(_LEFTOVERS, problem)
-            raise NotNow(problem) from None
+            faults.set(_LEFTOVERS, fault := LEFTOVERS(error=error))
+            raise NotNow(fault.text) from None
         faults.clear(_LEFTOVERS)
 
 

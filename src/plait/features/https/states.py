@@ -3,12 +3,14 @@
 from collections.abc import Sequence
 
 from plait.diagnose.extension import ObjectOverview
+from plait.features.https import faults
 from plait.features.https.model import GROUP, PROXY_NETWORK, PROXY_PROJECT, HttpRoute, port_of
 from plait.features.https.records import ROUTE
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port
+from plait.model.faults import Fault
 from plait.model.policy import Group, Protocol
 from plait.model.reachability import not_lost
 from plait.model.services import Backend, Service
@@ -41,11 +43,11 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
         try:
             number = port_of(service, route.port)
         except Invalid as error:
-            problem = str(error)
+            problem: Fault | None = faults.NO_PORT.quoting(error)
         else:
-            problem = await _denial(store, service, number) if service.id in filtered else ""
+            problem = await _denial(store, service, number) if service.id in filtered else None
         if not hosts:
-            problem = "no proxy serves it: run 'plait proxy setup' on the hosts that its DNS records name"
+            problem = faults.NO_PROXY()
         condition, problems = ("failing", (problem,)) if problem else ("ok", ())
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
     return (*found, *await _lost(store, hosts))
@@ -58,12 +60,8 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     boulder, va/http.go, newHTTPValidationTarget; pebble, va/va.go, fetchHTTP.
     """
     living = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
-    problem = (
-        "its host is lost, so requests and the CA's challenges fail there: "
-        "remove that host's addresses from the DNS records of all host names"
-    )
     lost = (each for each in hosts if each not in living)
-    return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (problem,)) for each in lost]
+    return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (faults.PROXY_LOST(),)) for each in lost]
 
 
 async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
@@ -75,8 +73,8 @@ async def _filtered(store: Store, services: Sequence[str]) -> set[str]:
     return {each.service for each in backends if each.port is None or each.port in in_groups}
 
 
-async def _denial(store: Store, service: Service, number: int) -> str:
-    """Return why a proxy's requests don't reach a backend that is up; "" if they do."""
+async def _denial(store: Store, service: Service, number: int) -> Fault | None:
+    """Return why a proxy's requests don't reach a backend that is up; None if they do."""
     from plait.diagnose.why import Question, why  # It is large, and few calls of `plait status` need it.
 
     claim = await read_item(store, names.name_key(Group, service.project, GROUP))
@@ -92,8 +90,6 @@ async def _denial(store: Store, service: Service, number: int) -> str:
         for choice in verdict.served.choices if verdict.served and not verdict.down else ():
             if choice.reason:
                 project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
-                return (
-                    f"the proxy can't reach {choice.state.name} ({choice.reason}): allow group {GROUP} by a "
-                    f"rule, and see 'plait why {name.value.decode()} {service.name} --port {number}{project}'"
-                )
-    return ""
+                arguments = f"{name.value.decode()} {service.name} --port {number}{project}"
+                return faults.DENIED(backend=choice.state.name, reason=choice.reason, question=arguments)
+    return None

@@ -36,6 +36,7 @@ from plait.features.metadata.options import MetadataOptions
 from plait.features.metadata.view import METADATA_KEY, MetadataAddresses
 from plait.flows.alias import port_of
 from plait.model.entities import Port
+from plait.model.faults import FaultKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
 from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
@@ -55,6 +56,13 @@ MAX_BODY_BYTES = 1 << 16
 ASKS_WITHIN_S = 10.0
 READS_WITHIN_S = 30.0
 _BACKLOG = 256
+
+UNSERVED = FaultKind(
+    "metadata-unserved",
+    "metadata can't be served ({error})",
+    "restart the agent",
+    explained_by=("host-services",),
+)
 
 
 class Requester(msgspec.Struct, frozen=True):
@@ -188,7 +196,7 @@ class MetadataServer(Part):
                     break
                 except OSError as error:
                     log.log(retry.level, "metadata can't be served, trying again", reason=str(error))
-                    self._faults.set("metadata", f"metadata can't be served ({error}): restart the agent")
+                    self._faults.set("metadata", UNSERVED(error=error))
             self._faults.clear("metadata")
             async with AsyncExitStack() as servers:
                 for each in opened:

@@ -154,10 +154,12 @@ async def cluster_samples(store: Store) -> list[Sample]:
     seen = await settled_overview(store)
     hosts = Counter(map(_state, seen.hosts))
     warnings = Counter(each.is_warning for each in seen.verdict)
+    codes = Counter(each.code for each in seen.verdict)
     subnets = await address_usage(store)
     return [
         catalogue.CLUSTER_PROBLEMS(warnings[False], "error"),
         catalogue.CLUSTER_PROBLEMS(warnings[True], "warning"),
+        *(catalogue.CLUSTER_FAULTS(count, code) for code, count in sorted(codes.items())),
         *(catalogue.CLUSTER_HOSTS(hosts[state], state) for state in _STATES),
         catalogue.CLUSTER_VNIS(len((await store.snapshot(keys.VNIS)).items)),
         catalogue.CLUSTER_ADDRESSES(max(subnets.values(), default=0)),

@@ -81,6 +81,12 @@ CLUSTER_PROBLEMS = Metric(
     "Problems that plait status shows, by severity: error or warning. Both are 0 in a healthy cluster.",
     ("severity",),
 )
+CLUSTER_FAULTS = Metric(
+    "plait_cluster_faults",
+    "gauge",
+    "The same problems by their code. A code without one is absent.",
+    ("code",),
+)
 CLUSTER_HOSTS = Metric(
     "plait_cluster_hosts", "gauge", "Known hosts: ok, degraded, resting (agent stopped) or dead.", ("state",)
 )

@@ -34,6 +34,7 @@ from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import FloodDetector, ThrottledPorts, ThrottlingReport, tenant_at
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
+from plait.model.faults import FaultKind
 from plait.model.view.records import Attachment
 from plait.net import conntrack
 from plait.net.appctl import AppctlError, appctl
@@ -51,6 +52,13 @@ _PAUSE_FACTOR = 10
 _DATAPATH = "netdev@ovs-netdev"
 _NEVER_REACHED = 0xFFFFFFFF
 _ZONE = re.compile(r"zone=(\d+),limit=\d+,count=(\d+)")
+
+UNCOUNTED = FaultKind(
+    "connections-unlimited",
+    "connections can't be counted, so ports have no limit ({error})",
+    "run 'plait doctor'",
+    is_warning=True,
+)
 
 
 def parts(driver: Driver) -> Iterator[Part]:
@@ -89,8 +97,7 @@ class ConnectionLimits(Part):
                 await self._check(is_userspace=is_userspace)
                 self._engine.faults.clear("connections")
             except (AppctlError, Unreachable, OSError) as error:
-                text = f"connections can't be counted, so ports have no limit ({error}): run 'plait doctor'"
-                self._engine.faults.set("connections", text, is_warning=True)
+                self._engine.faults.set("connections", UNCOUNTED(error=error))
                 if problem != (problem := str(error)):
                     log.warning("connections can't be counted, so ports have no share", reason=problem)
             await asyncio.sleep(max(TICK_S, 0 if is_userspace else _PAUSE_FACTOR * (monotonic() - began)))

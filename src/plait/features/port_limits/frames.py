@@ -29,6 +29,7 @@ from plait.features.fastpath.bpf import guard, veth
 from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
 from plait.features.fastpath.links import FastPathLinks
 from plait.model.entities import LiveHost, Port
+from plait.model.faults import FaultKind
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net import links
 from plait.net.threads import to_its_end
@@ -40,6 +41,13 @@ log = structlog.get_logger("plait.shares")
 _ANY_SOURCE, _LINK_LOCAL = "::/0", "fe80::/64"
 _FORWARDING = [kind for each in features.VIEW for kind in each.forwarding_sets]
 _OF_PORTS = "station", "port", "subports", *_FORWARDING
+
+UNLIMITED = FaultKind(
+    "frames-unlimited",
+    "port {port!r} has no limit for floods ({error})",
+    "restart the agent",
+    is_warning=True,
+)
 
 
 class FrameLimits:
@@ -102,8 +110,7 @@ class FrameLimits:
             self._faults.clear("budgets")
         except OSError as error:
             log.warning("the frames of a port have no bound", port=id, reason=str(error))
-            text = f"port {port.name!r} has no limit for floods ({error}): restart the agent"
-            self._faults.set("budgets", text, is_warning=True)
+            self._faults.set("budgets", UNLIMITED(port=port.name, error=error))
             self.shares.release(device)
         self._running.discard(id)
 

@@ -30,6 +30,7 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import problem_of
 from plait.frontends.http import HttpError
 from plait.intent import IntentError, NotFound
+from plait.model import fault_kinds
 from plait.model.services import Readiness
 from plait.model.view.records import Key
 from plait.retry import Retry
@@ -126,8 +127,7 @@ class ContainerFollower:
         faults = self._site.engine.faults
         with suppress(OSError):
             if await self._attachments.keys(PREFIX):
-                text = f"Docker does not answer ({error}), so labels are not followed"
-                faults.set(_ENGINE, f"{text}: start Docker, or correct option docker_engine")
+                faults.set(_ENGINE, fault_kinds.DOCKER_SILENT(error=error))
             else:
                 faults.clear(_ENGINE)
 
@@ -242,11 +242,12 @@ class ContainerFollower:
                 await self._networks.keep_in(docker)
             except IntentError as error:
                 log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
-                text = (
-                    f"Docker's internal network {docker.id[:12]} has egress, {error}, and restart the agent"
+                leaks.append(
+                    fault_kinds.INTERNAL_EGRESS(
+                        network=docker.id[:12], reason=error.problem, remedy=error.way_out
+                    )
                 )
-                leaks.append(faults.problem(text))
-        faults.replace("internal networks", leaks)
+        faults.set("internal networks", *leaks)
         # Guests first: without them, their owners' ports would leave their services.
         for container in filter(None, containers):
             await self._note_guest(container.id, container)

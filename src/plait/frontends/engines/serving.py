@@ -29,6 +29,7 @@ from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
+from plait.model import fault_kinds
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
@@ -210,7 +211,8 @@ class ServiceReconciler(Part):
                 except (IntentError, StoreError) as error:
                     log.log(retry.level, "service can't be settled, trying again", reason=str(error))
                     if isinstance(error, IntentError) and not isinstance(error, Stale):
-                        faults.set(f"settling {service}", f"a service does not follow its labels, {error}")
+                        message = f"a service does not follow its labels, {error}"
+                        faults.set(f"settling {service}", fault_kinds.SERVICE_UNSETTLED.quoting(message))
                     self._due.add(service)
                     await retry.pause()
             self._wake.clear()

@@ -323,7 +323,12 @@ def _pair_row(pair: PairOfHosts) -> PairRow:
 
 def _chain_rows(seen: Overview) -> list[ChainStatus]:
     return [
-        {"name": each.name, "project": each.project, "state": each.condition, "problems": list(each.problems)}
+        {
+            "name": each.name,
+            "project": each.project,
+            "state": each.condition,
+            "problems": list(map(str, each.problems)),
+        }
         for each in seen.of_features
         if each.kind == "chain"
     ]

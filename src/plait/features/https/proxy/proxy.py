@@ -19,6 +19,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.frontend import Site
+from plait.features.https.faults import ORDER_FAILED, ORDERING
 from plait.features.https.model import HttpRoute, host_name, port_of
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
@@ -33,6 +34,7 @@ from plait.frontends.http import HttpError
 from plait.intent import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
+from plait.model.faults import Fault
 from plait.model.host_uplink import version_of
 from plait.model.services import Service
 from plait.model.view.lens import Lens
@@ -285,13 +287,10 @@ def _is_fine(certificate: Validity | None) -> bool:
     return certificate is not None and not certificate.is_overdue(datetime.now(UTC))
 
 
-def _certificate_problem(name: str, certificate: Validity | None, reasons: Mapping[str, str]) -> str:
+def _certificate_problem(name: str, certificate: Validity | None, reasons: Mapping[str, str]) -> Fault:
     if certificate is None and name not in reasons:
-        return f"{name} has no certificate yet: wait a moment, or see {_JOURNAL}"
+        return ORDERING(site=name)
     state = (
         "has no certificate" if certificate is None else f"is valid only until {certificate.last:%F %R} UTC"
     )
-    return (
-        f"{name} {state} ({reasons.get(name, 'it is not renewed')}): let all its DNS records name hosts "
-        "with a proxy, open port 80 to the CA, and run 'systemctl restart plait-proxy'"
-    )
+    return ORDER_FAILED(site=name, state=state, reason=reasons.get(name, "it is not renewed"))

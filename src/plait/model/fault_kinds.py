@@ -1,0 +1,231 @@
+"""The kinds of faults of the core. Features declare their own, and `components.py` has the agent's parts."""
+
+from functools import partial
+
+from plait.model.faults import FaultKind
+
+_warning = partial(FaultKind, is_warning=True)
+IN_BRACKETS, WITHOUT_REMEDY = "{text} ({remedy})", "{text}"
+HOST_FAILURES = ("host-unreachable", "host-dead", "agent-down")
+
+# -- the cluster
+
+STORE = FaultKind(
+    "store-degraded", "the store reports a problem, such as a lost member", "run 'plait doctor'"
+)
+NO_HOST = FaultKind("no-host", "no host is known", "start an agent, or 'plait lab up' to try things out")
+UNREADABLE_ADMISSION = FaultKind(
+    "admission-unreadable",
+    "its record can't be read ({error}), so the host's rights can't change",
+    "upgrade this host and the managers, or delete the host and join it again",
+)
+UNREADABLE_REPORT = FaultKind(
+    "report-unreadable", "its report can't be read ({error})", "restart that program, or upgrade this one"
+)
+DELETED_HOST_READS = FaultKind(
+    "deleted-host-reads",
+    "the deleted host {host} can still read the store",
+    "run 'systemctl restart {unit}' there",
+)
+CLONE = _warning("clone", "a machine has a copy of another host's identity", "run 'plait doctor' there")
+UNCODED = FaultKind(
+    "other", "an older agent, or the driver of Kubernetes or OpenStack, reports it", "see 'plait status'"
+)
+HIDDEN = FaultKind("host-unhealthy", "it is unhealthy", "contact the cluster's operator")
+
+# -- a host, as the store shows it
+
+STORE_FROZEN = FaultKind(
+    "store-frozen", "keeps its flows: {reason}", "correct option store", layout=WITHOUT_REMEDY
+)
+STORE_NOT_ACCEPTED = FaultKind(
+    "store-not-accepted",
+    "keeps its flows and does not follow this store: {reason}",
+    "'plait store accept {host}' makes the host follow it",
+    layout=IN_BRACKETS,
+)
+DUPLICATE_ADDRESS = FaultKind(
+    "address-duplicate",
+    "address {address} is a duplicate: this store allocated it to another port",
+    "delete one of the two ports",
+    explained_by=(STORE_NOT_ACCEPTED.code,),
+    layout=WITHOUT_REMEDY,
+)
+HOST_UNREACHABLE = FaultKind(
+    "host-unreachable",
+    "unreachable, its switch answers no probes from {hosts}{details}",
+    "check its power, link and switch",
+)
+NO_CONTROLLER = FaultKind("no-controller", "no controller drives it{details}", "see 'plait controller list'")
+SWITCH_DISCONNECTED = FaultKind(
+    "switch-disconnected",
+    "not connected to a controller{details}",
+    "see 'ovs-vsctl show' there, or 'plait host delete' it",
+)
+AGENT_DOWN = FaultKind(
+    "agent-down",
+    "agent down{details}: its switch still forwards by outdated flows",
+    "start its agent, or restore its connection to the store",
+    layout="{text}; {remedy}",
+)
+HOST_DEAD = FaultKind("host-dead", "not alive{details}", "start its agent, or {alternative}")
+SWITCH_NOT_SET_UP = FaultKind(
+    "switch-not-set-up",
+    "its agent runs, but could not set up the switch yet",
+    "run 'plait doctor' there",
+    explained_by=("switch-database", "switch-flows", "kernel-datapath"),
+    layout=WITHOUT_REMEDY,
+)
+AGENT_SILENT = FaultKind(
+    "agent-silent",
+    "its agent does not report{details}: it is stopped, or has only just started",
+    "start its agent",
+    layout=WITHOUT_REMEDY,
+)
+
+# -- a host, as its agent reports it
+
+SELF_CHECK = FaultKind("self-check", "{finding_of_the_doctor}", "{remedy}")
+REFUSED_RECORD = FaultKind(
+    "record-refused",
+    "the record of {name} is refused ({reason})",
+    "upgrade this host, or repair the record ('plait audit')",
+)
+REFUSED_ANNOUNCEMENT = FaultKind(
+    "announcement-refused", "{refusal}", "upgrade this host, or correct the host or router that announces it"
+)
+NEWER_COPY = _warning(
+    "standby-newer",
+    "the store lacks changes that {file} has",
+    "get them back there with 'plait cluster recover --force --from {file}', or give them up by renaming "
+    "that file",
+)
+STANDBY_UNSAVED = _warning(
+    "standby-unsaved",
+    "its standby copy can't be written ({reason})",
+    "check the disk of {folder}",
+    explained_by=("disk",),
+)
+REPLICA_UNSAVED = FaultKind(
+    "replica-unsaved",
+    "the replica can't be saved ({reason})",
+    "free some space at {path}",
+    explained_by=("disk",),
+)
+CHANGE_REFUSED = FaultKind(
+    "container-change-refused",
+    "the store refuses a change of this host's containers",
+    "restart the container",
+)
+SERVICE_UNSETTLED = FaultKind(
+    "service-unsettled", "a service does not follow its labels", "correct the labels"
+)
+DOCKER_SILENT = FaultKind(
+    "docker-silent",
+    "Docker does not answer ({error}), so labels are not followed",
+    "start Docker, or correct option docker_engine",
+)
+INTERNAL_EGRESS = FaultKind(
+    "internal-network-egress",
+    "Docker's internal network {network} has egress, {reason}",
+    "{remedy}, and restart the agent",
+)
+STALE_NAT = _warning(
+    "stale-nat-connections",
+    "connections of a removed NAT rule stay open ({error})",
+    "restart their endpoints",
+)
+STALE_BACKEND = _warning(
+    "stale-backend-connections",
+    "connections to a removed backend stay open ({error})",
+    "restart their clients",
+)
+SHARED_ZONES = _warning(
+    "conntrack-zones-shared", "OVN uses the same conntrack zones on {bridge}", "{remedy} and this agent"
+)
+BACKENDS_UNCHECKED = FaultKind(
+    "health-checks",
+    "backends can't be checked ({error})",
+    "restart the agent",
+    explained_by=("host-services",),
+)
+GATEWAY_SILENT = FaultKind(
+    "gateway-silent",
+    "{gateway_does_not_answer} {address}",
+    "check the uplink and its VLAN; if the provider drops unknown MACs, use the host uplink instead",
+    explained_by=("uplinks",),
+)
+
+# -- the path between two hosts
+
+_FIREWALL = "'plait doctor' on both names the firewall rule"
+MESH_SILENT = FaultKind("mesh-silent", "no answer{details}", _FIREWALL, explained_by=("mesh",))
+TUNNELS_SILENT = FaultKind(
+    "tunnels-silent",
+    "{transport} tunnels carry no packets",
+    _FIREWALL,
+    check="tunnels",
+    explained_by=("tunnels",),
+)
+TUNNELS_TOO_SMALL = FaultKind(
+    "path-mtu", "{transport} tunnels lose packets of {size} bytes", "run 'plait doctor mtu'", check="mtu"
+)
+GOSSIP_BLOCKED = FaultKind(
+    "gossip-blocked",
+    "gossip is blocked",
+    "allow UDP and TCP {port} in both directions ('plait doctor' shows where)",
+    check="gossip",
+    explained_by=("reach-by-gossip",),
+)
+
+# -- ports, services, published ports and security groups
+
+_of_port = partial(FaultKind, remedy="run 'plait doctor' on {host}", layout=WITHOUT_REMEDY)
+PORT_UNREPORTED = _of_port("port-unreported", "host {host} has not reported it yet", is_warning=True)
+PORT_DOWN = _of_port("port-down", "down on {host}: {reason}", is_warning=True)
+PORT_ERROR = _of_port("port-error", "error on {host}: {reason}")
+_SHOW, _CAUSES = "see 'plait service show {service}{options}'", (*HOST_FAILURES, "port-down", "port-error")
+BACKENDS_DEAD = _warning("backends-dead", "{count} dead ({reason})", _SHOW, explained_by=_CAUSES)
+SERVICE_DEAD = FaultKind(
+    "service-dead", "no living backend, {count} dead ({reason})", _SHOW, explained_by=_CAUSES
+)
+SERVICE_UNREADY = FaultKind("service-unready", "no living backend, all are draining or not ready", _SHOW)
+SERVICE_EMPTY = FaultKind(
+    "service-empty",
+    "no backend",
+    "add one ('plait backend add {service} PORT{options}'), or delete the service",
+)
+BACKEND_UNCHECKED = _warning(
+    "backend-unchecked", "backend {backend} gets connections, although {reason}", _SHOW
+)
+BACKEND_UNROUTED = _warning("backend-unrouted", "no route leads to a backend by address", "add a route")
+PUBLISHED_UNBOUND = FaultKind(
+    "published-unbound", "its port is on no host", "'plait port set PORT --host HOST' puts it on one"
+)
+PUBLISHED_NO_UPLINK = FaultKind(
+    "published-no-uplink",
+    "no living host has an address on its network",
+    "give one an uplink (option bridge_mappings)",
+    explained_by=HOST_FAILURES,
+)
+PUBLISHED_NO_HOST = FaultKind(
+    "published-no-host",
+    "host {host} is not alive, or has no address on its network",
+    "see 'plait host list'",
+    explained_by=HOST_FAILURES,
+)
+PUBLISHED_LOCAL = FaultKind(
+    "published-bound-locally",
+    "{endpoint!r} listens at port {port} only on {address}",
+    "bind its server to all addresses",
+)
+PUBLISHED_CLOSED = FaultKind(
+    "published-closed",
+    "nothing listens at port {port} in {endpoint!r}",
+    "start its server, or publish another port",
+)
+GROUP_IGNORED = FaultKind(
+    "group-ignored",
+    "the containers that it names start unfiltered on {hosts} with an older agent",
+    "upgrade it, and then restart podman's containers there",
+)

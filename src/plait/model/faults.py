@@ -1,0 +1,73 @@
+"""Faults as values, so that programs can act on a fault's code while its sentences change.
+
+A `FaultKind` is declared once: in `fault_kinds.py`, or in its feature. Calling it gives a `Fault`, and
+`Fault.of` the `Problem` of one object. Status, doctor, API, metrics and the reference page follow from these.
+"""
+
+import re
+from dataclasses import KW_ONLY, dataclass
+
+from plait.model.entities import Problem
+
+_COLON_OR_QUOTE = re.compile(r"""(?<!\w)'(?:\\.|[^'\\])*'(?!\w)|"[^"]*"|`[^`]*`|\([^()]*\)|\{[^{}]*\}|: """)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """One occurrence of a kind. `text` is the whole sentence, which ends in the `remedy` if there is one."""
+
+    kind: "FaultKind"
+    text: str
+    remedy: str
+
+    def __str__(self) -> str:
+        return self.text
+
+    def of(self, kind: str, name: str, project: str | None = None, *, peer: str = "") -> Problem:
+        """Return the fault as the problem of an object."""
+        return Problem(
+            kind=kind,
+            name=name,
+            project=project,
+            peer=peer,
+            text=self.text,
+            is_warning=self.kind.is_warning,
+            check=self.kind.check,
+            code=self.kind.code,
+            remedy=self.remedy,
+            explained_by=self.kind.explained_by,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class FaultKind:
+    """`code` never changes. `text` and `remedy` are templates of `str.format`, which `layout` joins.
+
+    `explained_by`: the codes of the faults that can cause it. `check`: the doctor's check that examines it.
+    """
+
+    code: str
+    text: str
+    remedy: str
+    _: KW_ONLY
+    is_warning: bool = False
+    explained_by: tuple[str, ...] = ()
+    check: str = ""
+    layout: str = "{text}: {remedy}"
+
+    def __call__(self, **values: object) -> Fault:
+        text, remedy = self.text.format(**values), self.remedy.format(**values)
+        return Fault(self, self.layout.format(text=text, remedy=remedy), remedy)
+
+    def quoting(self, message: object) -> Fault:
+        """Return a fault whose sentence is an error's message. The kind's `text` only describes those."""
+        return Fault(self, str(message), split_message(str(message))[1] or self.remedy)
+
+
+def split_message(message: str, *, start: int = 0) -> tuple[str, str | None]:
+    """Return the problem and the remedy of an error's message, or of an older agent's report.
+
+    The last colon outside quotes and brackets separates the two. The text before `start` only names a place.
+    """
+    colons = [each for each in _COLON_OR_QUOTE.finditer(message, start) if each[0] == ": "]
+    return (message[: colons[-1].start()], message[colons[-1].end() :]) if colons else (message, None)

@@ -1,0 +1,64 @@
+"""The declared kinds of faults. Most are rare, so a wrong call would first fail during an outage."""
+
+import ast
+import re
+import sys
+from pathlib import Path
+from string import Formatter
+
+from plait.diagnose.problems import explained
+from plait.doctor.document import declared, document
+from plait.model import components, fault_kinds
+from plait.model.entities import Problem
+from plait.model.faults import FaultKind
+
+ROOT = Path(__file__).parents[3]
+
+
+def test_the_reference_page_is_up_to_date() -> None:
+    assert (ROOT / "docs/reference/faults.md").read_text() == document(), "run 'make docs'"
+
+
+def test_codes_are_unique_and_causes_are_declared() -> None:
+    kinds = declared()
+    codes = {kind.code for kind in kinds}
+    assert len(codes) == len(kinds)
+    assert {code for kind in kinds for code in kind.explained_by} <= codes
+
+
+def test_each_call_gives_the_values_of_its_templates() -> None:
+    declared()
+    fields: dict[str, list[set[str]]] = {}
+    for module in [module for name, module in sys.modules.items() if name.startswith("plait.")]:
+        for name, kind in vars(module).items():
+            if isinstance(kind, FaultKind):
+                parts = Formatter().parse(kind.text + kind.remedy)
+                fields.setdefault(name, []).append({field for _, field, _, _ in parts if field})
+    texts = (path.read_text() for path in ROOT.glob("src/**/*.py"))
+    trees = (ast.parse(text) for text in texts if re.search(r"fault_kinds|faults", text))
+    calls = (node for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Call))
+    checked = 0
+    for call in calls:
+        name = getattr(call.func, "attr", getattr(call.func, "id", ""))
+        if name in fields and None not in (given := {keyword.arg for keyword in call.keywords}):
+            assert given in fields[name], ast.unparse(call)
+            checked += 1
+    assert checked > 40
+
+
+def test_a_fault_is_explained_only_by_present_faults_of_its_own_host() -> None:
+    full = components.fault_of("disk", "No space left: /var").of("host", "h1")
+    unsaved = fault_kinds.REPLICA_UNSAVED(reason="full", path="/var")
+    older = Problem(kind="host", name="h3", text="it broke (a: b): run 'x: y'")
+    problems = explained([full, unsaved.of("host", "h1"), unsaved.of("host", "h2"), older])
+    assert [(each.code, each.explained_by, each.remedy) for each in problems] == [
+        ("disk", (), "free disk space for state_dir"),
+        ("replica-unsaved", ("disk",), "free some space at /var"),
+        ("replica-unsaved", (), "free some space at /var"),
+        ("other", (), "run 'x: y'"),
+    ]
+
+
+def test_the_remedy_of_a_wrong_label_is_that_of_its_message() -> None:
+    fault = components.fault_of("containers", "container 'a' is closed: unknown label: write plait.groups")
+    assert (fault.kind.code, fault.remedy) == ("containers", "write plait.groups")
