@@ -121,6 +121,7 @@ a_member_reboots_without_its_manager() {
     on h2 <<<'docker run -d --name late --network web nginx'
     eventually h2 'docker exec late ping -c 1 -W 1 two'
     eventually h3 "ip netns exec web-h3 ping -c 1 -W 1 $(address_of_container h2 late)"
+    on h2 <<<'systemctl start plait-renew'
     boot h1
     eventually h1 'plait port show late'
     on h2 <<<'docker rm -f late; plait status --wait 90; plait audit'
@@ -203,9 +204,12 @@ mkdir /small/plait-etcd; cp -a /var/lib/plait /small; cp -a /var/lib/plait-etcd/
 for each in plait plait-etcd; do mount --bind /small/$each /var/lib/$each; done
 ! cat /dev/zero >/small/filler
 systemctl start plait-etcd plait-agent
-sleep 20
-plait status || rm /small/filler
-[ ! -e /small/filler ]
+# A starting etcd frees some of its files.
+for second in $(seq 30); do ! cat /dev/zero >>/small/filler 2>/dev/null; sleep 1; done
+plait status >said 2>&1 || true
+cat said
+grep -E 'disk of /var/lib/plait|No space left' said
+rm /small/filler
 END
     is_whole h2
     change_policy h2 1004

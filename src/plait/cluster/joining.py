@@ -78,9 +78,9 @@ async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
             return await join_protocol.ask(manager, JOIN_PORT, question, kind, trusted=trusted, member=member)
         except join_protocol.NoAnswer as error:
             reasons.append(str(error))
-    raise NotAdmitted(
-        "; ".join(reasons) or ("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
-    )
+    if reasons:
+        raise join_protocol.NoAnswer("; ".join(reasons))
+    raise NotAdmitted("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
 
 
 async def greet_managers(files: Files, others: Iterable[str] = ()) -> dict[str, Authorities]:

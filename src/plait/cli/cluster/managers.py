@@ -2,7 +2,7 @@
 
 import os
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import click
@@ -205,11 +205,13 @@ def replace_authority(session: Session) -> None:
 
 
 @click.command(hidden=True)
+@click.option("--if-reachable", is_flag=True, help="Succeed also if no manager answers.")
 @click.pass_obj
-def renew(session: Session) -> None:
+def renew(session: Session, if_reachable: bool) -> None:
     """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
     from plait.cluster import local_faults
     from plait.cluster.files import Files
+    from plait.cluster.join_protocol import NoAnswer
     from plait.cluster.renewal import renew as renew_files
 
     files = Files()
@@ -217,7 +219,9 @@ def renew(session: Session) -> None:
         raise click.ClickException(": ".join(fault))
     with suppress(local_faults.Busy):  # The running command changes the same files.
         if local_faults.unfinished(files.folder) != "recover":
-            run(renew_files(files, time.time()))
+            # `plait status` reports a missing manager, and a certificate that ends soon.
+            with refusals(), suppress(NoAnswer) if if_reachable else nullcontext():
+                session.wait(renew_files(files, time.time()))
 
 
 @click.command(hidden=True)
