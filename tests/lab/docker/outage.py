@@ -4,13 +4,15 @@ etcd returns only when the test creates a network, or itself uses the store. The
 """
 
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
+from plait.agent.api.calls import CallFailed
 from plait.lab.engine import Engine
 from plait.lab.frontend import Frontend
 from plait.lab.host import LabHost, plait_command
+from plait.lab.lab import Lab
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
 
@@ -47,7 +49,10 @@ class Outage:
     def _wait_for_hosts(self):
         def have_caught_up():
             states = (host.ask("status") for host in self.lab.hosts.values() if host.agent)
-            return all(state["components"]["store"] == "ok" and not state["unstored"] for state in states)
+            with suppress(CallFailed):  # An agent is starting.
+                return all(
+                    state["components"].get("store") == "ok" and not state["unstored"] for state in states
+                )
 
         wait_until(have_caught_up, "the store has all containers", timeout_s=60)
 
@@ -59,7 +64,7 @@ def store_as(mode, lab):
         yield
         return
     outage = Outage(lab)
-    docker, compose, on_host, in_store = Engine.docker, Engine.compose, LabHost.run, Frontend.run
+    docker, compose, on_host = Engine.docker, Engine.compose, LabHost.run
 
     def run_docker(engine, *words, **options):
         if words[:2] == ("network", "create"):
@@ -82,16 +87,20 @@ def store_as(mode, lab):
             outage.end()
         return on_host(host, *words)
 
-    def run_in_store(frontend, work, **options):
-        outage.end()
-        return in_store(frontend, work, **options)
+    def with_store(method):
+        def run(*arguments, **options):
+            outage.end()
+            return method(*arguments, **options)
+
+        return run
 
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Engine, "docker", run_docker)
             patch.setattr(Engine, "compose", run_compose)
             patch.setattr(LabHost, "run", run_on_host)
-            patch.setattr(Frontend, "run", run_in_store)
+            patch.setattr(Frontend, "run", with_store(Frontend.run))
+            patch.setattr(Lab, "wait_ready", with_store(Lab.wait_ready))
             yield
     finally:
         outage.end()

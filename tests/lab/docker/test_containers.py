@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -14,7 +14,7 @@ from tests.support.flowwatch import FlowWatch
 from tests.support.meeting import unmet
 
 from plait.frontends.docker.service_labels import SERVICE_ID
-from plait.intent import Intent
+from plait.intent import Intent, NotFound
 from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost, plait_command
@@ -23,7 +23,7 @@ from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
-from plait.model.policy import Direction, Protocol
+from plait.model.policy import CLOSED, Direction, Protocol
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
 
@@ -154,8 +154,8 @@ def test_a_running_container_joins_and_leaves_networks(engines: Engines, network
     wait_until(lambda: says(h1, "exec", "mover", "ping", "-c", "1", "far"), "the other one's names are found")
     h1.docker("network", "disconnect", one, "mover")
     assert "1 packets received" in h1.docker("exec", "mover", "ping", "-c", "1", far)
-    outwards = ("sh", "-c", "ping -c 1 -W 1 198.51.100.10; echo")
-    assert "0 packets received" in h1.docker("exec", "mover", *outwards)
+    outwards = ("sh", "-c", "ping -c 1 -W 1 198.51.100.10 2>&1; echo")
+    assert "Network is unreachable" in h1.docker("exec", "mover", *outwards)
     asked = h1.docker("exec", "mover", "sh", "-c", "nslookup secret.example; true")
     assert "NXDOMAIN" in asked
     h1.docker("network", "disconnect", other, "mover")
@@ -214,6 +214,31 @@ def test_labels_make_a_service_with_a_name_and_a_published_port(
     assert says(engines["h3"], *ask) == PAGE.decode()
 
 
+@pytest.fixture
+def other_group(lab: Lab, engines: Engines):
+    """Without the store, only a project that has some group can close a container."""
+    lab.frontend.run(lambda intent: intent.groups.create("other"))
+    yield
+    lab.frontend.run(lambda intent: intent.groups.delete("other"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store", ["outage"], indirect=True)
+def test_the_first_group_of_a_project_needs_the_store(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    with suppress(NotFound):
+        lab.frontend.run(lambda intent: intent.groups.delete(CLOSED))
+    web, h1 = network(), engines["h1"]
+    with pytest.raises(CommandError, match=r"first security group needs the store.*Plait starts it when"):
+        start(h1, web, "server", "--restart=always", "--label=plait.groups=first")
+    lab.frontend.run(lambda intent: intent.groups.create("first"))
+    wait_until(lambda: says(h1, "exec", "server", "hostname"), "Plait has started it", timeout_s=60)
+    h1.docker("rm", "--force", "server")
+    lab.frontend.run(lambda intent: intent.groups.delete("first"))
+
+
+@pytest.mark.usefixtures("other_group")
 @pytest.mark.parametrize("label", ["plait.group", "plait.groups"])
 def test_a_container_is_closed_until_its_groups_can_filter_it(
     lab: Lab, engines: Engines, network: MakeNetwork, label: str
@@ -266,6 +291,7 @@ def test_a_task_is_closed_until_the_labels_of_its_service_are_known(
     h1.docker("rm", "--force", "task")
 
 
+@pytest.mark.usefixtures("other_group")
 def test_a_misspelt_filter_closes_a_container_and_is_refused_as_an_option(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
@@ -295,6 +321,7 @@ def test_ports_are_published_by_the_network_that_leads_out_whatever_it_is_called
     front, back = f"{'a' if leads_out_first else 'z'}-front", "m-back"
     create_network(front, *out, h1)
     create_network(back, h1)
+    h1.host.run(plait_command(), "host-uplink", "disable", back)
     with pytest.raises(CommandError, match="no router gives network 'm-back' egress"):
         h1.docker("run", "--rm", "--network", back, "--publish", "8080:80", IMAGE)
     asked = ("--publish", "8080:80", "--label=plait.publish=8081:80", "--stop-signal=KILL")

@@ -8,6 +8,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, problems, says, start
+from tests.lab.docker.outage import needs_store
 from tests.support import power
 
 from plait.frontends.docker.protocol import GENERIC, MAC
@@ -168,6 +169,7 @@ def test_while_the_agent_is_away_containers_run_on_and_new_ones_wait_for_it(
 
 
 @pytest.mark.slow
+@needs_store("an address that the host does not hold")
 def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:

@@ -30,6 +30,7 @@ def pings(engine: Engine, container: str, address: str) -> bool:
     return "1 packets received" in says(engine, "exec", container, "ping", "-c", "1", "-W", "1", address)
 
 
+@needs_store("a new service, and ports that are published at every host")
 def test_a_new_release_replaces_the_ports_of_the_former_one_on_all_hosts(
     lab: Lab, engines: Engines, network: MakeNetwork, internet: Network
 ) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import address, says
+from tests.lab.docker.outage import needs_store
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.test_suggest import recorder
 
@@ -28,6 +29,7 @@ networks:
 """
 
 
+@needs_store("a recording of all hosts")
 def test_rules_cover_both_hosts_and_the_first_connection_after_each_start(
     lab: Lab, engines: Engines, network: MakeNetwork, tmp_path: Path
 ) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from unittest.mock import AsyncMock
 
 import pytest
 from tests.unit.frontends.sites import site_of
@@ -13,6 +14,7 @@ from plait.intent import Intent, IntentError, InUse, PortSpec, audit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import V6Egress
+from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 
 
@@ -89,6 +91,19 @@ async def test_all_hosts_at_once_make_one_network_and_remove_it(cluster: Cluster
         await asyncio.gather(*(host.remove(id) for host, id in zip(hosts, ids, strict=True)))
         assert await cluster.prefixes() == {}
     assert await audit(cluster.store) == []
+
+
+async def test_a_network_goes_although_the_store_failed_during_its_removal(cluster, monkeypatch) -> None:
+    h1 = cluster.host("h1")
+    id = await cluster.create(h1, network="web")
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            "plait.frontends.docker.networks.give_up", AsyncMock(side_effect=StoreUnavailable("off"))
+        )
+        await h1.remove(id)
+    assert list(await cluster.prefixes()) == ["web"]
+    await cluster._sites[0].own.write()
+    assert await cluster.prefixes() == {}
 
 
 async def test_a_call_that_comes_twice_changes_nothing(cluster: Cluster) -> None:

@@ -63,6 +63,7 @@ class Writer:
         self._records = replica.records
         self._host = replica.records.host
         self._on_lost = on_lost
+        self._untidy: list[DockerNetwork] = []
 
     async def write(self) -> None:
         """Write all changes that are pending now. Raises StoreError."""
@@ -83,6 +84,10 @@ class Writer:
             for key, change in changes.items():
                 with self._refusal_noted():
                     await step(key, change)
+        while self._untidy and self.tidy is not None:
+            with self._refusal_noted():
+                await self.tidy(self._untidy[0])
+            del self._untidy[0]
         await self._write_publications(of(Publication, removed=False))
         self._records.settle({key: change for key, change in pending.items() if self._is_obsolete(key)})
 
@@ -259,8 +264,8 @@ class Writer:
     async def _delete_network(self, key: str, change: Pending) -> None:
         await self._store.verify([key])
         docker = await remove_docker(self._store, self._host, key.rpartition("/")[2])
-        if docker is not None and self.tidy is not None:
-            await self.tidy(docker)
+        if docker is not None:
+            self._untidy.append(docker)
         self._records.settle({key: change})
 
 

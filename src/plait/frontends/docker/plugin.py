@@ -66,7 +66,7 @@ from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import StoreError, StoreUnavailable
 
 log = structlog.get_logger("plait.docker")
 
@@ -260,7 +260,12 @@ class DockerPlugin(Part):
         facts = self._reconciler.facts(docker.project, docker.network)
         starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names, facts)
         if (groups := await self._first_groups(docker, starting)) is None:
-            groups = {await self._site.own.ensure(docker.project, closed_group)}
+            try:
+                groups = {await self._site.own.ensure(docker.project, closed_group)}
+            except StoreUnavailable as error:
+                raise StoreUnavailable(
+                    f"a project's first security group needs the store, but {error}"
+                ) from None
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
         gateways, routes = attached.config.gateways, attached.config.end.routes
         routes = tuple(route for route in routes if route.gateway not in gateways)
