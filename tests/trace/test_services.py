@@ -343,7 +343,8 @@ def test_its_cost_is_flows_for_networks_and_slots_however_many_clients_there_are
     cost = {name: count - nothing[name] for name, count in few.items()}
     ports, families, networks = 3, 2, 3
     assert cost == {
-        "SERVICE": networks * families * (ports + 1),
+        # To the service's address, and directly to each backend's.
+        "SERVICE": networks * families * (ports + 1) * (1 + len(BACKENDS)),
         # Two more for UDP that came in fragments: put together, or as it came.
         "BACKEND": families * (ports + 2),
         "SLOT": families * ports * len(BACKENDS),
@@ -356,9 +357,10 @@ def test_its_cost_is_flows_for_networks_and_slots_however_many_clients_there_are
 def test_one_more_backend_is_a_handful_of_flows() -> None:
     kept = Kept()
     changed = kept.hear(*put(backend(N, 3)))
-    ports, families = 3, 2
+    ports, families, networks = 3, 2, 3
+    direct = networks * (ports + 1)
     # Its slot and how many there are; both hashes of fragments; what it answers, whole or in fragments.
-    assert len(changed) == families * (2 * ports + 2 + ports + 1)
+    assert len(changed) == families * (2 * ports + 2 + ports + 1 + direct)
     assert kept.compiler.flows == compile_all(kept.view).flows
     assert kept.hear(Change(Backend, "shop/n", None)) == changed
     assert kept.compiler.flows == KEPT.compiler.flows
@@ -368,9 +370,10 @@ def test_one_more_backend_is_no_more_flows_beside_those_that_drain() -> None:
     few, many = (Kept(*put(*(draining(each) for each in BACKENDS[:n]))) for n in (1, 2))
     changed = few.hear(*put(backend(N, 3)))
     assert len(changed) == len(many.hear(*put(backend(N, 3))))
-    ports, families = 3, 2
+    ports, families, networks = 3, 2, 3
+    direct = networks * (ports + 1)
     # Besides, the second hash of each port and what it leads to.
-    assert len(changed) == families * (2 * ports + 2 + ports + 1 + 2 * ports)
+    assert len(changed) == families * (2 * ports + 2 + ports + 1 + direct + 2 * ports)
 
 
 def test_where_clients_stay_with_their_backend_a_second_choice_has_all_slots() -> None:
@@ -386,7 +389,7 @@ def test_where_clients_stay_with_their_backend_a_second_choice_has_all_slots() -
 def test_a_slot_that_was_free_is_taken_without_touching_the_hash() -> None:
     kept = Kept(Change(Backend, ON_B2.id, None))
     tables = {Flow(key, b"").table for key in kept.hear(*put(ON_B2))}
-    assert tables == {Table.SLOT, Table.OTHER_BACKEND, Table.RESTORE}
+    assert tables == {Table.SERVICE, Table.SLOT, Table.OTHER_BACKEND, Table.RESTORE}
 
 
 def test_another_service_with_the_same_backends_is_no_conflict() -> None:

@@ -36,7 +36,7 @@ from typing import Literal, NamedTuple, TypeVar
 from plait.apps import address_backends
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
-from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED
+from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED, networks_of_clients
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
@@ -123,14 +123,6 @@ def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]
         if (number := lens.service_number(id, port.protocol, port.number)) is not None
     ]
     return (service if ports else None), ports
-
-
-def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
-    """The VNIs of this host's networks whose endpoints reach the service."""
-    for id in lens.joined(service.network):
-        network = lens.network(id) if lens.takes_part(id) else None
-        if network is not None:
-            yield network.vni
 
 
 def taking_of(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:

@@ -14,6 +14,11 @@ RESTORE    from a backend's address and port   --> the client's connections (TCP
 Packets that belong to no translated connection stay as they are, so the flows need not check the sender.
 Backends that take no new connections keep their flows.
 
+A connection directly to a backend's port is tracked, too. Its answers would look like those of a connection
+to the service from the same source port; the tracker gives the later of the two another port.
+
+SERVICE    to a backend's address and port     --> the client's connections --> HAIRPIN --> EGRESS
+
 A backend's refusal of a new TCP connection goes to the agent, which lets the client try once more.
 
     RESTORE      from a backend's TCP port --> HANDSHAKE
@@ -34,11 +39,22 @@ from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ANSWERING, FRAGMENT, ICMP_ERRORS, IP_TYPES, NEW, at_port, in_state, version_of
+from plait.flows.matches import (
+    ANSWERING,
+    FRAGMENT,
+    ICMP_ERRORS,
+    IP_TYPES,
+    NEW,
+    WHOLE,
+    at_port,
+    in_state,
+    version_of,
+)
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import OUT_PORT
+from plait.flows.registers import NETWORK, OUT_PORT, SERVICE
 from plait.model.policy import Protocol
+from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, load, move, nat, set_field
@@ -76,6 +92,10 @@ _ACCEPTED = 1 << 18
 """In the mark of a connection to a service: its backend has answered the SYN with a SYN-ACK."""
 MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 
+_DIRECT = 1 << 25
+"""In the register SERVICE: the packet is for a backend's own address."""
+_UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
+
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
 SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_ACK, _FLAGS)}
 _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
@@ -92,18 +112,28 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
         for state in _KNOWN:
             yield flow(Table.BACKEND, KNOWN_PRIORITY, match(**ip, **in_state(state)), goto(Table.HAIRPIN))
         yield flow(Table.BACKEND, _NEW_TO_NOBODY_PRIORITY, match(**ip, **NEW), goto(Table.LOCAL))
+    yield flow(Table.HAIRPIN, KNOWN_PRIORITY, match(**SERVICE.is_(_DIRECT)), _UNTRACKED_TO_EGRESS)
     for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
         yield flow(Table.RESTORE, 100, match(**error), RESTORED)
+
+
+def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
+    """The VNIs of this host's networks whose endpoints reach the service."""
+    for id in lens.joined(service.network):
+        network = lens.network(id) if lens.takes_part(id) else None
+        if network is not None:
+            yield network.vni
 
 
 def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
     """All of one endpoint, or of one backend by address, whichever services it is a backend of."""
     ports_of: dict[str, set[tuple[Protocol, int]]] = {}
-    backends = lens.backends_at(id)
+    backends, vnis = lens.backends_at(id), set[int]()
     for backend in backends:
         service = lens.service(backend.service)
         if service is None:
             continue
+        vnis.update(networks_of_clients(lens, service))
         versions = {":" in address for address in service.ips}
         # A container keeps its open connections when a newer one has moved the service to other targets.
         declared = () if backend.declared is None else backend.declared.ports
@@ -124,10 +154,30 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
             )
         yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
         if is_address:
-            onward = instructions(apply(forget), goto(Table.EGRESS))
-            yield flow(Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), onward)
+            yield flow(
+                Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), _UNTRACKED_TO_EGRESS
+            )
             for error in ICMP_ERRORS[version_of(address)]:
                 yield flow(Table.RESTORE, 100 + above, match(**error), restored)
+        elif ports:
+            yield from _direct_connections(address, ports, vnis)
+
+
+def _direct_connections(address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:
+    def tracked(translation: bytes, *, commit: bool) -> bytes:
+        return apply(
+            SERVICE.set(_DIRECT), ct(translation, commit=commit, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN)
+        )
+
+    # Without an address, only a source port that collides is changed (ovs-actions(7), "nat").
+    remember = tracked(nat("src"), commit=True)
+    for vni in vnis:
+        to_backend = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
+        yield flow(Table.SERVICE, 80, match(**to_backend, **FRAGMENT), tracked(nat(), commit=False))
+        for protocol, target in ports:
+            yield flow(
+                Table.SERVICE, 90, match(**to_backend, **WHOLE, **at_port(protocol, "dst", target)), remember
+            )
 
 
 def refusals(lens: Lens, id: str) -> Iterator[Flow]:

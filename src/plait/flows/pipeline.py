@@ -306,7 +306,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.SERVICE,
         "is it for a service? Then by its connection",
         f"reg0 reg2 reg11 in_port ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.SERVICE, Table.BACKEND, Table.EGRESS, Table.ASK),
+        (Table.SERVICE, Table.BACKEND, Table.HAIRPIN, Table.EGRESS, Table.ASK),
         "on to EGRESS: it is for no service",
     ),
     _declare(

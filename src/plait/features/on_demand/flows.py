@@ -20,8 +20,8 @@ from collections.abc import Iterable, Iterator
 from functools import cache
 from ipaddress import IPv6Address
 
-from plait.apps.balance import networks_of_clients
 from plait.apps.security_groups import from_or_to
+from plait.apps.service_connections import networks_of_clients
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
