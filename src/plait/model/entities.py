@@ -736,13 +736,15 @@ class PortStatus(Entity, frozen=True, kw_only=True, gc=False):
 class Contact(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The state of the encrypted connection to another host: whether that host `answers`, and `since` when.
 
-    `since` is in seconds since 1970; `relay` is the host that relays their packets.
+    `since` is in seconds since 1970; `relay` is the host that relays their packets. `address`: where
+    this host sends them.
     """
 
     host: str
     since: int
     answers: bool = True
     relay: str = ""
+    address: str = ""
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):

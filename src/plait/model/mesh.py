@@ -20,6 +20,7 @@ NEW_NETWORK = "198.19.0.0/18"
 The option's default is in 100.64.0.0/10, which Tailscale's firewall drops. Private ranges belong to clouds,
 VPNs and Docker's pools, and proxies with fake addresses begin at 198.18.0.0.
 """
+INTERNET_MTU_BYTES = 1500
 QUESTIONS_PORT = 51821
 """The UDP port inside the mesh at which agents answer each other."""
 FIRST_RELAY_PORT, LAST_RELAY_PORT = 51822, 51921
@@ -45,7 +46,7 @@ class Encryption(StrEnum):
 class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     """A host's part in the mesh, as its agent writes it. The record lasts while the host is known.
 
-    `address`: in the mesh. `public_key`: WireGuard's, in base64. `endpoints`: where the host listens, like
+    `address`: in the mesh. `public_key`: WireGuard's, in base64. `endpoints`: where others may reach it, like
     "192.0.2.11:51820", the preferred one first. `device`: random text, new for each device that the host
     creates. `seen_at`: the endpoint at which others see a host that is behind a NAT; "" without a NAT.
 
@@ -130,6 +131,14 @@ def endpoint(value: str) -> tuple[str, int]:
     if found.is_unspecified or found.is_multicast:
         raise Invalid(f"endpoint {value!r} is not the address of a host: write it like 192.0.2.11:51820")
     return str(found), int(port)
+
+
+def host_address(value: str, what: str = "address") -> str:
+    """Return an address that another host can send to, in canonical form. Raises Invalid."""
+    found = checks.ip(value, what)
+    if found.is_unspecified or found.is_multicast or (found.version == 6 and found.is_link_local):
+        raise Invalid(f"{what} {value!r} is not the address of a host: write it like 192.0.2.11")
+    return str(found)
 
 
 def endpoint_text(address: str, port: int) -> str:

@@ -24,6 +24,7 @@ import msgspec
 
 from plait.net.isolation import seal
 from plait.net.namespaces import inside
+from plait.net.netlink import own_address
 from plait.net.netlink_messages import (
     ACKNOWLEDGE,
     CREATE,
@@ -297,7 +298,7 @@ def addresses(interface: str, *, namespace: str | Path | None = None) -> set[str
         index, found = socket.if_nametoindex(interface), set()
         for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
             if kind == _RTM_NEWADDR and _ADDRESS.unpack_from(body)[4] == index:
-                own = ipaddress.ip_address(dict(attributes(body[_ADDRESS.size :]))[_IFA_ADDRESS])
+                own = ipaddress.ip_address(own_address(body))
                 found.add(f"{own}/{body[1]}")
         return found
 

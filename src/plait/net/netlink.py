@@ -9,6 +9,7 @@ import ipaddress
 import socket
 import struct
 import sys
+from contextlib import suppress
 
 from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes, join
 
@@ -24,6 +25,8 @@ _OVS_DP_CMD_GET, _OVS_DP_ATTR_NAME, _OVS_DP_ATTR_USER_FEATURES, _OVS_DP_ATTR_PER
 _OVS_DP_F_DISPATCH_UPCALL_PER_CPU = 1 << 3
 _RTM_NEWADDR, _RTM_GETADDR = 20, 22
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_UNSTABLE = 0x01 | 0x08 | 0x20  # IFA_F_SECONDARY or IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
+_IP, _LOOPBACK = (socket.AF_INET, socket.AF_INET6), 1
 _RTM_GETROUTE, _RTA_DST, _RTA_OIF, _RTA_METRICS, _RTAX_MTU, _AS_CONFIGURED = 26, 1, 4, 8, 2, 0x2000
 _SIOCGIFMTU = 0x8921
 _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES = 1, 7, 8, 11, 19  # RTNLGRP_*
@@ -73,11 +76,7 @@ def device_with_address(address: str) -> str | None:
     family = socket.AF_INET if wanted.version == 4 else socket.AF_INET6
     request = _ADDRESS.pack(family, 0, 0, 0, 0)
     for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, request):
-        if kind != _RTM_NEWADDR:
-            continue
-        fields = dict(attributes(body[_ADDRESS.size :]))
-        # Point-to-point: IFA_ADDRESS is the far end, IFA_LOCAL ours. IPv6 may have only the former.
-        if fields.get(_IFA_LOCAL, fields.get(_IFA_ADDRESS)) == wanted.packed:
+        if kind == _RTM_NEWADDR and own_address(body) == wanted.packed:
             return socket.if_indextoname(_ADDRESS.unpack_from(body)[4])
     return None
 
@@ -85,9 +84,25 @@ def device_with_address(address: str) -> str | None:
 def all_addresses() -> frozenset[str]:
     """Return the addresses of all devices. Raises OSError if the kernel refuses."""
     answers = ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0))
-    found = (dict(attributes(body[_ADDRESS.size :])) for kind, body in answers if kind == _RTM_NEWADDR)
-    packed = (each.get(_IFA_LOCAL, each.get(_IFA_ADDRESS, b"")) for each in found)
+    packed = (own_address(body) for kind, body in answers if kind == _RTM_NEWADDR)
     return frozenset(str(ipaddress.ip_address(each)) for each in packed if len(each) in (4, 16))
+
+
+def stable_addresses() -> list[tuple[str, str]]:
+    """Return devices with their global addresses, but no temporary, secondary or deprecated ones."""
+    found = []
+    for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
+        family, _, flags, scope, index = _ADDRESS.unpack_from(body)
+        if kind == _RTM_NEWADDR and family in _IP and not scope and not flags & _UNSTABLE and index != _LOOPBACK:
+            with suppress(OSError):  # The device has just gone.
+                found.append((socket.if_indextoname(index), str(ipaddress.ip_address(own_address(body)))))
+    return found
+
+
+def own_address(message: bytes) -> bytes:
+    """Return the address in an RTM_NEWADDR. On a point-to-point link, IFA_ADDRESS is that of the far end."""
+    fields = dict(attributes(message[_ADDRESS.size :]))
+    return fields.get(_IFA_LOCAL, fields.get(_IFA_ADDRESS, b""))
 
 
 def device_mtu_bytes(device: str) -> int:

@@ -51,7 +51,7 @@ class ServiceOptions:
         str | None,
         Option(
             "This host's IPv4 or IPv6 address to which other hosts send tunnel traffic. With `encryption`, "
-            "they send the encrypted traffic to it.",
+            "they send the encrypted traffic to it, and without this option also to the other NICs.",
             automatic="the source address of the route to the store, else of the default route",
         ),
     ] = None

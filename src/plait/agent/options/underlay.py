@@ -7,7 +7,7 @@ from typing import Annotated, cast
 
 from plait.agent.options.option import ConfigError, Option
 from plait.model import checks
-from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
+from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, host_address
 from plait.model.segments import DirectLink, DirectRange
 
 SHORTEST_PREFIX, LONGEST_PREFIX = 8, 28
@@ -47,6 +47,26 @@ class EncryptionOptions:
             "100.64.0.0/10.",
         ),
     ] = "100.64.0.0/16"
+    advertised_addresses: Annotated[
+        tuple[str, ...],
+        Option(
+            "With `encryption`, further addresses at which other hosts reach this one, such as the public "
+            "address that a provider translates. See docs/how-to/addresses.md.",
+            automatic="none: `underlay_address`, or without that option the addresses of all NICs",
+        ),
+    ] = ()
+    path_mtu_bytes: Annotated[
+        int,
+        Option(
+            "With `encryption`, the largest packet that this host assumes to reach all others, even if its "
+            "routes allow more. `plait cluster init` gives the hosts of a new cluster 1500, or the value of "
+            "`--path-mtu`, unless their plait.toml has this option.",
+            unit="bytes",
+            low=1280,
+            high=65535,
+            first_file_wins=True,
+        ),
+    ] = 65535
 
     @property
     def mesh(self) -> IPv4Network:
@@ -55,6 +75,11 @@ class EncryptionOptions:
 
     def check_encryption(self) -> None:
         """Raises ConfigError."""
+        try:
+            for each in self.advertised_addresses:
+                host_address(each, "option advertised_addresses:")
+        except checks.Invalid as error:
+            raise ConfigError(str(error)) from None
         try:
             network = checks.prefix(self.mesh_network)
         except checks.Invalid as error:

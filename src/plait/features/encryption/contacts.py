@@ -1,9 +1,10 @@
 """Contact with each other host: where others see this one, by which path each answers, and what to try next.
 
     another site reports this host's endpoint     --> this host's record: others know of its NAT
-    a host does not answer                        --> its next endpoint; between two hidden hosts, a relay
+    a host does not answer                        --> its next endpoint; if neither can dial, a relay
+    a host answers, and has a better endpoint     --> a probe, and then that endpoint
 
-Both ends of a pair choose the relay in the same order, so they meet there.
+A relay calls the other end of the pair, so they meet there.
 """
 
 import asyncio
@@ -13,14 +14,18 @@ import sys
 from collections.abc import Callable, Collection, Set
 from contextlib import suppress
 from pathlib import Path
-from time import time
+from math import inf
+from time import monotonic, time
 from typing import TYPE_CHECKING
-from zlib import crc32
 
 import structlog
 
-from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, endpoints, guides, others
-from plait.features.encryption.questions import RELAY, WHERE
+from plait.features.encryption import paths
+from plait.features.encryption.paths import address_of
+from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, others
+from plait.features.encryption.probes import Probes
+from plait.features.encryption.questions import MEET, RELAY, WHERE
+from plait.net.source_address import source_towards
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
@@ -40,7 +45,9 @@ HIDDEN_AGAIN_S, OPEN_AGAIN_S = 25.0, 600.0
 """Between questions of a host behind a NAT, which may give it another endpoint, and of others."""
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.5, 60.0
 """Between unanswered questions."""
-RELAYS_TRIED = 3
+PROBE_AGAIN_S = 60.0
+PROBES_AT_ONCE = 4
+_WIREGUARD_BYTES = 32
 MOST_REPORTED = 256
 """Contacts in this host's record: those that are worse than others come first."""
 
@@ -49,14 +56,17 @@ class Contacts:
     """Chooses the endpoint or relay of each peer. `on_change` gets the present contacts."""
 
     def __init__(
-        self, mesh: "Mesh", relays: "Relays", on_change: Callable[[tuple[Contact, ...]], None]
+        self, mesh: "Mesh", relays: "Relays", probes: Probes, on_change: Callable[[tuple[Contact, ...]], None]
     ) -> None:
         self._mesh = mesh
         self._relays = relays
+        self._probes = probes
+        self._probed_at: dict[str, float] = {}
         self._on_change = on_change
-        mesh.questions.answers |= {WHERE: self._answer_where, RELAY: self._answer_relay}
+        mesh.questions.answers |= {WHERE: self._answer_where, RELAY: self._answer_relay, MEET: self._answer_meet}
         self.silent: Set[str] = set()
         """The names of the hosts that don't answer."""
+        self._starting_relay = asyncio.Lock()
         self._liveness = PeerLiveness()
         self._tried: dict[str, int] = {}
         self._hosts_changed = asyncio.Event()
@@ -74,18 +84,19 @@ class Contacts:
     async def _look_from_outside(self) -> None:
         """Ask the same host again and again, because a NAT may show another port to each.
 
-        If it is silent, the next one is asked.
+        If it is silent, or sees this host by a private path, the next one is asked.
         """
         skipped, retry = 0, Retry(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
         while True:
             self._hosts_changed.clear()
             here = self._mesh.here
-            asked = _ordered(guides(here, self._mesh.members), here.name)
+            asked = paths.guides(here, self._mesh.members)
             if not asked:
                 await self._hosts_changed.wait()
                 continue
-            seen = await self._mesh.questions.ask(asked[skipped % len(asked)].address, WHERE)
-            if seen is not None and _is_endpoint(seen):
+            guide = asked[skipped % len(asked)]
+            seen = await self._mesh.questions.ask(guide.address, WHERE) or ""
+            if _is_endpoint(seen) and paths.tells_of_nat(here, guide, seen) and not self._relay_at(seen, here):
                 retry.succeeded()
                 self._mesh.see_at(seen)
                 await asyncio.sleep(HIDDEN_AGAIN_S if self._mesh.here.is_hidden else OPEN_AGAIN_S)
@@ -94,16 +105,32 @@ class Contacts:
                 await retry.pause()
 
     async def _answer_where(self, sender: str, rest: str) -> str | None:
+        return await self._endpoint_of(sender)
+
+    async def _endpoint_of(self, address: str) -> str | None:
+        """Return the device's endpoint of the host with this address in the mesh."""
         found = await self._mesh.state()
         peers = () if found is None else found.peers.values()
-        return next((each.endpoint for each in peers if each.address == sender), None)
+        return next((each.endpoint for each in peers if each.address == address), None)
 
     async def _answer_relay(self, sender: str, rest: str) -> str | None:
         if not self._mesh.here.is_hidden:
             keys = {each.address: each.public_key for each in self._mesh.members}
             if sender != rest and {sender, rest} <= keys.keys():
-                port = await asyncio.to_thread(self._relays.port, keys[sender], keys[rest])
-                return None if port is None else str(port)
+                async with self._starting_relay:
+                    port = await asyncio.to_thread(self._relays.port, keys[sender], keys[rest])
+                if port is not None:
+                    self._mesh.questions.tell(rest, MEET, sender, str(port))
+                    return str(port)
+        return None
+
+    async def _answer_meet(self, sender: str, rest: str) -> str | None:
+        (address, _, port), members = rest.partition(" "), self._mesh.members
+        there = next((each for each in members if each.address == address), None)
+        if there is None or all(each.address != sender for each in paths.relays(self._mesh.here, there, members)):
+            return None
+        if (at := await self._relay_endpoint(sender, port)) not in (None, await self._endpoint_of(address)):
+            await self._move(there, at, is_relayed=True)
         return None
 
     # -- the path to each other host
@@ -120,9 +147,12 @@ class Contacts:
                 {key: each for key, each in found.peers.items() if each.address not in diverted}, now
             )
             members = others([self._mesh.here, *self._mesh.members], self._mesh.here.name)
-            for key in self._liveness.silent(now):
-                if key in members:
-                    await self._try_next(key, members[key], now)
+            for key, peer in found.peers.items():
+                at = peer.endpoint
+                if at and at not in self._mesh.endpoints(key) and source_towards(address_of(at)) is None:
+                    self._liveness.give_up(key, now)
+            silent = [key for key in self._liveness.silent(now) if key in members]
+            await asyncio.gather(*(self._try_next(members[key], found.peers[key].endpoint) for key in silent))
             paused = {each.name for each in members.values() if each.address in diverted}
             known = self._contacts(found, members, now)
             self.silent = {each.host for each in known if not each.answers}
@@ -132,55 +162,85 @@ class Contacts:
             if contacts != reported:
                 reported = contacts
                 self._on_change(contacts)
+            await self._improve(found, now)
 
-    async def _try_next(self, key: str, there: MeshHost, now: float) -> None:
-        here, direct = self._mesh.here, endpoints(self._mesh.here, there)
-        is_hidden = here.is_hidden and there.is_hidden
-        relays = [each for each in self._mesh.members if is_hidden and not each.is_hidden]
-        relays = _ordered(relays, " ".join(sorted((here.name, there.name))))[:RELAYS_TRIED]
-        if len(direct) + len(relays) < 2:
+    async def _try_next(self, there: MeshHost, present: str | None) -> None:
+        direct = self._mesh.endpoints(there.public_key)
+        relays = paths.relays(self._mesh.here, there, self._mesh.members)
+        if not relays and (not direct or direct == (present,) or (there.is_hidden and len(direct) == 1)):
             return
-        number = self._tried[there.name] = (self._tried.get(there.name, 0) + 1) % (len(direct) + len(relays))
-        is_relayed = number >= len(direct)
-        chosen = await self._relay(relays[number - len(direct)], there) if is_relayed else direct[number]
-        self._liveness.change(key, now, is_relayed=is_relayed and chosen is not None)
-        if chosen is not None:
-            log.info("a host does not answer, trying another way", host=there.name, endpoint=chosen)
-            keepalive_s = KEEPALIVE_S if here.is_hidden else 0
-            await self._mesh.meet_anew(key, Peer(there.address, chosen, keepalive_s))
+        former = direct.index(present) if present in direct else -1
+        if present not in direct or present == direct[-1]:
+            former = max(former, self._tried.get(there.name, -1))  # A relay may have given no answer.
+        number = self._tried[there.name] = (former + 1) % (len(direct) + len(relays))
+        if number < len(direct):
+            await self._move(there, direct[number], is_relayed=False)
+            return
+        relay = relays[number - len(direct)].address
+        port = await self._mesh.questions.ask(relay, RELAY, there.address)
+        at = await self._relay_endpoint(relay, port or "")
+        await self._move(there, at, is_relayed=at is not None)
 
-    async def _relay(self, relay: MeshHost, there: MeshHost) -> str | None:
-        """Return the endpoint of a relay; None if that host has none, or does not answer."""
-        port = await self._mesh.questions.ask(relay.address, RELAY, there.address)
-        if port is None or not relay.endpoints:
-            return None
-        found = endpoint_text(endpoint(relay.endpoints[0])[0], int(port)) if port.isdecimal() else ""
+    async def _move(self, there: MeshHost, at: str | None, *, is_relayed: bool) -> None:
+        self._liveness.change(there.public_key, time(), is_relayed=is_relayed)
+        if at is not None:
+            log.info("a host does not answer, trying another way", host=there.name, endpoint=at)
+            # The packet that keeps a NAT open also keeps a relay running.
+            keepalive_s = KEEPALIVE_S if self._mesh.here.is_hidden or is_relayed else 0
+            await self._mesh.meet_anew(there.public_key, Peer(there.address, at, keepalive_s))
+            self._mesh.questions.tell(there.address, WHERE)  # Its answer shows that the path works.
+
+    async def _relay_endpoint(self, relay: str, port: str) -> str | None:
+        """Return a port of the relay with this address in the mesh, by the path that works to that host."""
+        at = await self._endpoint_of(relay) if port.isdecimal() else None
+        found = endpoint_text(address_of(at), int(port)) if at else ""
         return found if _is_endpoint(found) else None
 
+    async def _improve(self, found: DeviceState, now: float) -> None:
+        """Probe the better endpoints of some peers that answer; those that have waited longest."""
+
+        async def probe(key: str) -> None:
+            size_bytes = self._mesh.mtu_bytes + _WIREGUARD_BYTES
+            if working := await self._probes.working(found.peers[key].address, better[key], size_bytes):
+                # A packet that is under way may move the peer back, and then the next look repeats this.
+                await self._mesh.send_to(key, working[0])
+            else:
+                self._probed_at[key] = monotonic()
+
+        better = {
+            key: candidates
+            for key, peer in found.peers.items()
+            if peer.endpoint and self._liveness.spoken_since(key) and not self._liveness.silent_since(key, now)
+            if (candidates := paths.better(peer.endpoint, self._mesh.endpoints(key)))
+        }
+        self._probed_at = {key: self._probed_at.get(key, -inf) for key in better}
+        due = sorted((at, key) for key, at in self._probed_at.items() if monotonic() - at > PROBE_AGAIN_S)
+        await asyncio.gather(*(probe(key) for _, key in due[:PROBES_AT_ONCE]))
+
+    def _relay_at(self, at: str, of: MeshHost) -> str:
+        """Return the name of the host that relays if the host `of` is seen at this endpoint; else ""."""
+        if not paths.may_be_relay(at) or at in of.endpoints:
+            return ""
+        able = (each for each in self._mesh.members if each.name != of.name and not each.is_hidden)
+        return next((each.name for each in able if address_of(at) in map(address_of, each.endpoints)), "")
+
     def _contacts(self, found: DeviceState, members: dict[str, MeshHost], now: float) -> list[Contact]:
-        relays = {endpoint(each.endpoints[0])[0]: each for each in members.values() if each.endpoints}
         contacts = []
         for key, member in members.items():
             since, silent_since = self._liveness.spoken_since(key), self._liveness.silent_since(key, now)
             at = found.peers[key].endpoint if key in found.peers else None
             if at is None or (since is None and silent_since is None):
                 continue
-            by = relays.get(endpoint(at)[0])
-            is_relayed = by is not None and by is not member and not by.is_hidden
             contacts.append(
                 Contact(
                     host=member.name,
                     since=int(silent_since or since or 0),
                     answers=silent_since is None,
-                    relay=by.name if by is not None and is_relayed else "",
+                    relay=self._relay_at(at, member),
+ address=address_of(at) if silent_since is None else "",
                 )
             )
         return contacts
-
-
-def _ordered(hosts: Collection[MeshHost], of: str) -> list[MeshHost]:
-    """Return the hosts in an order that is the same for all who ask, and another for each `of`."""
-    return sorted(hosts, key=lambda each: crc32(f"{of} {each.name}".encode()))
 
 
 def _is_endpoint(text: str) -> bool:
@@ -237,10 +297,13 @@ class Relays:
 
 
 def _entrance() -> socket.socket | None:
-    """Return a socket at the first free port."""
+    """Return a socket at the first free port, for both IP versions if the kernel has them."""
+    family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
     for port in range(FIRST_RELAY_PORT, LAST_RELAY_PORT + 1):
-        made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        made = socket.socket(family, socket.SOCK_DGRAM)
         try:
+            if family == socket.AF_INET6:
+                made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             made.bind(("", port))
         except OSError:
             made.close()

@@ -28,7 +28,8 @@ from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.entities import LiveHost
+from plait.model.entities import MAX_MTU_BYTES, LiveHost
+from plait.net import own_addresses
 from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
 from plait.net.appctl import AppctlError
 from plait.net.files import read_secret, write_secret
@@ -118,6 +119,7 @@ class MeshSettings:
 
     `digest`: see `host_services.digest_of`. `migrates`: the cluster had plain tunnels. Its running
     endpoints can't follow a lower MTU, so the MTU stays, and WireGuard's largest packets travel in fragments.
+    `advertised`, `path_mtu_bytes`: the options. `discovers`: the addresses of all NICs count, too.
     """
 
     state_dir: Path
@@ -126,6 +128,15 @@ class MeshSettings:
     network: IPv4Network
     digest: str
     migrates: bool = False
+    advertised: tuple[str, ...] = ()
+    discovers: bool = False
+    path_mtu_bytes: int = MAX_MTU_BYTES
+
+    def endpoints(self) -> tuple[str, ...]:
+        """Return this host's present endpoints. Blocks; raises OSError."""
+        found = (*self.advertised, self.outside, *(own_addresses.discover() if self.discovers else ()))
+        outside = (each for each in map(ip_address, found) if each not in self.network or str(each) == self.outside)
+        return tuple(dict.fromkeys(endpoint_text(str(each), self.port) for each in outside))[: own_addresses.MOST]
 
     @property
     def key_file(self) -> Path:
@@ -199,6 +210,7 @@ async def choose_vtep(config: Config, store: Store, plain: Vtep) -> Vtep:
         port=config.mesh_port,
         network=config.mesh,
         migrates=config.encryption is Encryption.MIGRATE,
+ advertised=config.advertised_addresses, discovers=config.underlay_address is None, path_mtu_bytes=config.path_mtu_bytes,
         digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
     )
     if config.encryption is not Encryption.OFF:
@@ -235,7 +247,7 @@ async def _membership(store: Store, host: str, settings: MeshSettings) -> Member
     if kept is not None and successor.exists() and public_key(successor) == kept.here.public_key:
         successor.replace(settings.key_file)  # The last agent ended just before this.
     key, key_made_at = public_key(settings.key_file), made_at(settings.key_file)
-    endpoints = (endpoint_text(settings.outside, settings.port),)
+    endpoints = settings.endpoints()
     is_ours = kept is not None and (kept.here.name, kept.here.public_key) == (host, key)
     if kept is not None and is_ours and ip_address(kept.here.address) in settings.network:
         return replace(kept, here=replace(kept.here, endpoints=endpoints, key_made_at=key_made_at))

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import aclosing, closing, suppress
 from functools import partial
 from math import inf
-from time import monotonic
+from time import monotonic, time
 from typing import TypeVar
 
 import structlog
@@ -40,16 +40,18 @@ from plait.features.encryption.membership import (
     remember,
     with_successor,
 )
-from plait.features.encryption.peers import difference, endpoints, others, peers
+from plait.features.encryption.peers import difference, others, peers
+from plait.features.encryption.paths import address_of, endpoints
+from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import Questions
 from plait.features.encryption.rotation import Detours, InstalledMesh, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.domains import with_public_addresses
+from plait.model.domains import is_public, with_public_addresses
 from plait.model.entities import LiveHost
-from plait.model.mesh import MeshHost, endpoint
-from plait.net import links, netlink, nftables, wireguard
+from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
+from plait.net import links, netlink, nftables, own_addresses, wireguard
 from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.stream import Unreachable
@@ -72,6 +74,8 @@ CHECK_EVERY_S = 5.0
 FILTER_EVERY_S = 30.0
 """Between checks of the filter without a notice of the kernel."""
 ROUTES_EVERY_S = 60.0
+SESSION_S = 180.0
+"""WireGuard's REJECT_AFTER_TIME."""
 
 
 class Mesh(Part):
@@ -89,7 +93,9 @@ class Mesh(Part):
         self._settings = vtep.settings
         self._here = membership.here
         self._members = {each.name: each for each in membership.peers}
-        self._on_device = peers(membership.here, membership.peers)
+        self._usable: dict[tuple[str, ...], list[str]] = {}
+        self._are_routes_new = False
+        self._on_device = peers(membership.here, membership.peers, self._worth_trying)
         self._existing: frozenset[str] | None = None
         self._refusals = engine.faults.refusals("mesh")
         self._name_problem = ""
@@ -102,13 +108,13 @@ class Mesh(Part):
         self._is_unpublished = asyncio.Event()
         self._filtered_at = self._routes_read_at = -inf
         self._carried_bytes = 0
-        self._outer_device: str | None = None
+        self._outer_devices: set[str] = set()
         self._followed: tuple[MeshHost, dict[str, MeshHost]] | None = None
         self._has_path = asyncio.Event()
         self._device_key = ""
         self._is_unsaved = self._lacks_policy = False
         self.questions = Questions()
-        self.contacts = Contacts(self, Relays(self._settings.state_dir), driver.presence.report_contacts)
+        self.contacts = Contacts(self, Relays(self._settings.state_dir), Probes(self.questions, self._settings.port), driver.presence.report_contacts)
         self.detours = Detours(self.questions, self._arranging)
         self._rotation = Rotation(self, engine, self._refusals)
         self.mtu_bytes = 0
@@ -144,9 +150,8 @@ class Mesh(Part):
         """Make what is missing, and set the peers. Raises `UNUSABLE`, and as `Vswitch.lead_out`."""
         async with self._arranging:
             await self._guard()
-            if monotonic() - self._routes_read_at > ROUTES_EVERY_S or self._outer_device is None:
-                self._carried_bytes = await to_its_end(self._find_mtu)
-                self._routes_read_at = monotonic()
+            if monotonic() - self._routes_read_at > ROUTES_EVERY_S or not self._outer_devices:
+                await self._read_routes()
             mtu_bytes = self._carried_bytes
             missing = await to_its_end(partial(mesh_path.faults, path, mtu_bytes))
             if missing or self._existing is None:
@@ -238,36 +243,60 @@ class Mesh(Part):
         wireguard.remove(path.device)
         return None
 
-    def _find_mtu(self) -> int:
+    async def _read_routes(self) -> None:
+        """Read this host's addresses, its routes to the others' addresses, and their MTU."""
+        self._routes_read_at = monotonic()  # Before the work: a change that comes meanwhile resets it.
+        if (own := await to_its_end(self._settings.endpoints)) != self._here.endpoints:
+            self._change(replace(self._here, endpoints=own))
+            self._driver.appear_again()
+        former, self._usable = self._usable, {}
+        self._carried_bytes = await to_its_end(partial(self._find_mtu, list(self.members)))
+        self._are_routes_new |= self._usable != former
+
+    def _worth_trying(self, addresses: tuple[str, ...]) -> list[str]:
+        if addresses not in self._usable:
+            self._usable[addresses] = own_addresses.worth_trying(addresses, [*map(address_of, self._here.endpoints)])
+        return self._usable[addresses]
+
+    def _find_mtu(self, members: Collection[MeshHost]) -> int:
         """Return the largest packet that all routes to other hosts carry, and this host's own device."""
-        device = self._outer_device = netlink.device_with_address(self._settings.outside)
+        device = netlink.device_with_address(self._settings.outside)
+        own = (netlink.device_with_address(address_of(each)) for each in self._here.endpoints)
+        self._outer_devices = set(filter(None, own)) if device else set()
         found = [] if device is None else [netlink.device_mtu_bytes(device)]
-        addresses = {endpoint(each)[0] for host in self.members for each in endpoints(self._here, host)[:1]}
+        addresses = {address_of(at) for each in members for at in endpoints(self._here, each, self._worth_trying)}
         for address in addresses:
             with suppress(OSError):  # There is no route for the moment.
                 found.append(netlink.route_mtu_bytes(address))
-        path_bytes = min(found, default=1500)
+        path_bytes = min(found, default=INTERNET_MTU_BYTES)
         if self._settings.migrates:
             return path_bytes
+        path_bytes = min(path_bytes, self._settings.path_mtu_bytes)
         is_ipv4 = all(":" not in each for each in (self._settings.outside, *addresses))
         return wireguard.mtu_bytes_within(path_bytes, is_ipv4=is_ipv4, is_kernel=wireguard.is_kernels())
 
     async def _set_peers(self, path: MeshPath) -> None:
         assert self._existing is not None
-        if (self._here, self._members) == self._followed and self._on_device.keys() == self._existing:
+        is_followed = (self._here, self._members) == self._followed and not self._are_routes_new
+        if is_followed and self._on_device.keys() == self._existing:
             return
         followed = self._here, dict(self._members)
-        wanted = peers(self._here, self.members)
+        wanted = peers(self._here, self.members, self._worth_trying)
         if self._device_key != self._here.public_key:
             key = self._settings.key_file.read_text()
             await self._at_device(partial(wireguard.set_device, path.device, key=key))
             self._device_key = followed[0].public_key
         found = difference(self._on_device, wanted, self._existing)
+        if not self._existing.isdisjoint(found.changes) and (state := await self.state()) is not None:
+            since = time() - SESSION_S
+            working = {(key, each.endpoint) for key, each in state.peers.items() if each.shook_hands_at > since}
+            found = difference(self._on_device, wanted, self._existing, working)
         if found.changes:
             work = partial(wireguard.set_peers, path.device, found.changes, anew=found.anew)
             await self._at_device(work)
             log.info("peers of the mesh changed", changed=len(found.changes), now=len(wanted))
         self._on_device, self._existing, self._followed = wanted, frozenset(wanted), followed
+        self._are_routes_new = False
         self._remember()
         self._rotation.hosts_changed()
 
@@ -344,7 +373,7 @@ class Mesh(Part):
             self._routes_read_at = -inf
             self._wake.set()
             return
-        if self._outer_device in changed:
+        if not changed.isdisjoint(self._outer_devices):
             self._routes_read_at = -inf
             self._wake.set()
         if self._path is not None and not changed.isdisjoint(
@@ -483,6 +512,18 @@ class Mesh(Part):
             with suppress(*UNUSABLE):
                 work = partial(wireguard.set_peers, self._path.device, {key: peer}, anew=(key,))
                 await self._at_device(work)
+
+    async def send_to(self, key: str, at: str) -> None:
+        """Move a peer's session to another endpoint."""
+        async with self._arranging:
+            if self._path is not None and key in self._on_device:
+                log.info("a host answers by a better path", endpoint=at)
+                with suppress(*UNUSABLE):
+                    await self._at_device(partial(wireguard.set_endpoints, self._path.device, {key: at}))
+
+    def endpoints(self, key: str) -> tuple[str, ...]:
+        """Return the direct endpoints of the peer with this public key."""
+        return self._on_device[key].endpoints if key in self._on_device else ()
 
     def see_at(self, seen: str) -> None:
         """Take note of the endpoint at which another host sees this one."""

@@ -5,18 +5,19 @@ Rule 2: a peer whose device is new is removed and added again. Otherwise handsha
 back would be refused: they look like replayed ones (WireGuard, section 5.1).
 Rule 3: a host behind a NAT dials, and keeps its NAT open by a small packet every 25 s. Hosts that are behind
 none learn its endpoint from what it sends. Two hidden hosts send to where a third one sees the other.
+Rule 4: no change of a record moves a pair from an endpoint that works and is still announced.
 
 Rule 1 is cheap, because an idle peer costs almost nothing, and a returning host finds its connections.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
-from ipaddress import ip_address, ip_network
 
 import msgspec
 from msgspec.structs import replace
 
-from plait.model.mesh import MeshHost, endpoint
+from plait.features.encryption.paths import Usable, endpoints
+from plait.model.mesh import MeshHost
 from plait.net.wireguard import Peer, PeerState
 
 KEEPALIVE_S = 25
@@ -33,11 +34,13 @@ class DesiredPeer(msgspec.Struct, frozen=True):
     """A peer; `device` is the text by which its device is known.
 
     `is_learned`: its endpoint is only a first guess, which the device replaces by what it sees.
+    `endpoints`: all direct ones.
     """
 
     peer: Peer
     device: str
     is_learned: bool = False
+    endpoints: tuple[str, ...] = ()
 
 
 class PeerDelta(msgspec.Struct, frozen=True):
@@ -62,35 +65,31 @@ def others(members: Iterable[MeshHost], here: str) -> dict[str, MeshHost]:
     return {key: member for key, member in found.items() if member.name != here}
 
 
-def peers(here: MeshHost, members: Iterable[MeshHost]) -> dict[str, DesiredPeer]:
+def peers(here: MeshHost, members: Iterable[MeshHost], usable: Usable = tuple) -> dict[str, DesiredPeer]:
     """Return the peers that this host needs, by public key."""
     return {
         key: DesiredPeer(
             Peer(
                 address=member.address,
-                endpoint=next(iter(endpoints(here, member)), None),
+                endpoint=next(iter(direct or member.endpoints), None),
                 keepalive_s=KEEPALIVE_S if here.is_hidden else 0,
             ),
             member.device,
             is_learned=member.is_hidden and not here.is_hidden,
+            endpoints=direct,
         )
         for key, member in others([here, *members], here.name).items()
+        for direct in [endpoints(here, member, usable)]
     }
 
 
-def endpoints(here: MeshHost, there: MeshHost) -> tuple[str, ...]:
-    """Return where `here` may reach the other host directly, the best first."""
-    if not there.is_hidden:
-        return there.endpoints
-    if here.is_hidden and endpoint(here.seen_at)[0] == endpoint(there.seen_at)[0]:
-        return (*there.endpoints, there.seen_at)  # Behind one NAT, which may not support hairpins.
-    return (there.seen_at,)
-
-
 def difference(
-    before: Mapping[str, DesiredPeer], after: Mapping[str, DesiredPeer], existing: Iterable[str]
+    before: Mapping[str, DesiredPeer], after: Mapping[str, DesiredPeer], existing: Iterable[str], working: Container[tuple[str, str]] = ()
 ) -> PeerDelta:
-    """Return what turns the device's peers, `existing`, from those of `before` into those of `after`."""
+    """Return what turns the device's peers, `existing`, from those of `before` into those of `after`.
+
+    `working`: keys, each with the endpoint at which that peer has a session.
+    """
     there = frozenset(existing)
     changes: dict[str, Peer | None] = dict.fromkeys(sorted(there - after.keys()))
     anew = set()
@@ -100,27 +99,13 @@ def difference(
             if known.peer == wanted.peer:
                 continue
             is_same = known.peer.endpoint == wanted.peer.endpoint and not known.is_learned
-            is_kept = wanted.is_learned or is_same
+            is_kept = wanted.is_learned or is_same or any((key, at) in working for at in wanted.endpoints)
             changes[key] = replace(wanted.peer, endpoint=None) if is_kept else wanted.peer
         else:
             changes[key] = wanted.peer
             if key in there:
                 anew.add(key)
     return PeerDelta(changes, frozenset(anew))
-
-
-def guides(here: MeshHost, members: Iterable[MeshHost]) -> list[MeshHost]:
-    """Return the hosts that can tell whether `here` is behind a NAT: those elsewhere that are behind none."""
-    return [each for each in members if not each.is_hidden and not _are_near(here, each)]
-
-
-def _are_near(one: MeshHost, two: MeshHost) -> bool:
-    """Whether two hosts seem to be on one link, where no NAT is between them."""
-    if not one.endpoints or not two.endpoints:
-        return True
-    address = ip_address(endpoint(one.endpoints[0])[0])
-    link = ip_network((address, 24 if address.version == 4 else 64), strict=False)
-    return ip_address(endpoint(two.endpoints[0])[0]) in link
 
 
 @dataclass(slots=True)
@@ -167,6 +152,11 @@ class PeerLiveness:
                 pair.silent_since = pair.tried_since = now
             pair.received_bytes, pair.sent_bytes = peer.received_bytes, peer.sent_bytes
 
+    def give_up(self, key: str, now: float) -> None:
+        """Note that no route leads to the peer's endpoint, so that the device counts no bytes as sent."""
+        if (pair := self._pairs.get(key)) is not None and pair.silent_since is None:
+            pair.silent_since = pair.tried_since = now - PATIENCE_S
+
     def silent(self, now: float) -> list[str]:
         """Return the peers to which another path has to be tried."""
         return [
@@ -178,8 +168,8 @@ class PeerLiveness:
 
     def change(self, key: str, now: float, *, is_relayed: bool) -> None:
         """Note that another path to the peer is tried from now on."""
-        pair = self._pairs[key]
-        pair.tried_since, pair.is_relayed, pair.since = now, is_relayed, None
+        if (pair := self._pairs.get(key)) is not None:
+            pair.tried_since, pair.is_relayed, pair.since = now, is_relayed, None
 
     def spoken_since(self, key: str) -> float | None:
         """Return since when the peer has answered by the present path; None if it never has."""

@@ -3,6 +3,8 @@
 "plait 1 where"                 where do you see me?                  "203.0.113.7:40123"
 "plait 1 relay 100.64.0.9"      by which UDP port do you relay        "51822"
                                 between me and that host?
+"plait 1 meet 100.64.0.9 51822" that host waits at my relay
+"plait 1 echo NONCE"            return my probes for a moment         "ready"
 "plait 1 detour 5f3a09c1"       how far is our handover?              "holding KEY KEY"
 "plait 1 tunnels"               where do you send my tunnels?         "100.64.0.9"
 question " = " answer           the answer; none if there is none
@@ -17,6 +19,8 @@ from plait.model.mesh import QUESTIONS_PORT
 
 WHERE = "where"
 RELAY = "relay"
+MEET = "meet"
+ECHO = "echo"
 DETOUR = "detour"
 TUNNELS = "tunnels"
 ANSWERS_WITHIN_S = 3.0
@@ -79,9 +83,14 @@ class Questions(asyncio.DatagramProtocol):
         except OSError:  # The time is over, or the device has no such peer.
             return None
         finally:
-            del self._awaited[address, question]
+            self._awaited.pop((address, question), None)
 
-    async def _tell(self, question: str, sender: Address) -> None:
+    def tell(self, address: str, *words: str) -> None:
+        """Send a question, and don't wait for its answer."""
+        if self._transport is not None:
+            self._transport.sendto((_GREETING + " ".join(words)).encode(), (address, QUESTIONS_PORT))
+
+    async def _answer(self, question: str, sender: Address) -> None:
         word, _, rest = question.removeprefix(_GREETING).partition(" ")
         answer = await self.answers[word](sender[0], rest) if word in self.answers else None
         if answer is not None and self._transport is not None:
@@ -100,6 +109,6 @@ class Questions(asyncio.DatagramProtocol):
                 if awaited is not None and not awaited.done():
                     awaited.set_result(answer)
             elif question.startswith(_GREETING):
-                task = asyncio.create_task(self._tell(question, sender))
+                task = asyncio.create_task(self._answer(question, sender))
                 self._answering.add(task)
                 task.add_done_callback(self._answering.discard)

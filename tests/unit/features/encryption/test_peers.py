@@ -4,7 +4,8 @@ import base64
 
 from msgspec.structs import replace
 
-from plait.features.encryption.peers import PeerDelta, difference, endpoints, guides, others, peers
+from plait.features.encryption.paths import endpoints, guides
+from plait.features.encryption.peers import PeerDelta, difference, others, peers
 from plait.model.mesh import MeshHost
 from plait.net.wireguard import Peer
 
