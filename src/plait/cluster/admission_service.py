@@ -16,7 +16,7 @@ import structlog
 
 from plait.cluster import admission, certificates, join_protocol, learners
 from plait.cluster.certificates import Identity
-from plait.cluster.etcd import service, voters
+from plait.cluster.etcd import by_voter, service
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import (
     Admitted,
@@ -37,6 +37,8 @@ from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
+from plait.model.domains import is_public
+from plait.model.mesh import endpoint
 from plait.net.notify import Notifier
 from plait.store.api import Store, StoreError
 from plait.store.etcd.admin import EtcdAdmin
@@ -170,16 +172,24 @@ class Manager:
         signed = b""
         if request:
             signed = certificates.sign(signer, request.encode(), certificates.HOST + host, now=time.time())
+        voters = await by_voter(self._admin)
         return Admitted(
             certificate=signed.decode(),
             authorities="".join(settings.authorities),
-            managers=await voters(self._admin),
+            managers=sorted(map(_likeliest, voters)),
+            endpoints=voters,
+            path_mtu_bytes=settings.path_mtu_bytes,
             encryption=settings.encryption,
             may_manage=may_manage,
             mesh_port=settings.mesh_port,
             mesh_network=settings.mesh_network,
             recovery=self._files.recovery(),
         )
+
+
+def _likeliest(endpoints: list[str]) -> str:
+    """Return the endpoint for a host that can't choose: IPv4 before IPv6, and public before private."""
+    return min(endpoints, key=lambda each: (each.startswith("["), not is_public(endpoint(each)[0])))
 
 
 def _name(writer: asyncio.StreamWriter) -> str:

@@ -4,7 +4,8 @@ import time
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from plait.cluster import certificates, etcd, options, roles, services, starting
+from plait.cluster import addresses, certificates, etcd, options, roles, services, starting
+from plait.cluster.addresses import Addresses
 from plait.cluster.admission import check_name
 from plait.cluster.files import Files
 from plait.cluster.options import NO_MESH_OPTIONS, MeshOptions
@@ -32,7 +33,7 @@ class Founder:
 
     files: Files
     host: str
-    address: str
+    own: Addresses
     encryption: str
     takes_over: bool = False
     mesh: MeshOptions = NO_MESH_OPTIONS
@@ -42,18 +43,20 @@ class Founder:
 
     def steps(self) -> list[Step]:
         managers = [
-            endpoint_text(each, self._port) for each in options.managers(self.files) or [self.address]
+            endpoint_text(each, self._port) for each in options.managers(self.files) or [self.own.local]
         ]
+        named = addresses.as_options(self.own.named, sets_underlay=False)
         return [
-            *starting.before_etcd(self.files, self.address),
+            starting.check_switch(),
+            *starting.before_etcd(self.files, self.own),
             Step("create the cluster's CA and certificates", self._has_keys, self._make_keys),
             Step(
-                f"start etcd with TLS at {endpoint_text(self.address, self._port)}",
-                lambda: starting.has_etcd(self.files, self.address),
+                f"start etcd with TLS at {endpoint_text(self.own.first, self._port)}",
+                lambda: starting.has_etcd(self.files, self.own),
                 self._start_etcd,
             ),
             Step("restrict the store to the cluster's members", lambda: self.files.is_member, self._close),
-            *starting.as_member(self.files, self.host, managers, self.encryption, mesh=self.mesh),
+            *starting.as_member(self.files, self.host, managers, self.encryption, named, mesh=self.mesh),
             starting.as_manager(),
         ]
 
@@ -64,13 +67,13 @@ class Founder:
     def _has_keys(self) -> bool:
         own = self.files.host.certificate
         is_own = own.exists() and certificates.common_name(own.read_bytes()) == certificates.HOST + self.host
-        return is_own and starting.has_keys(self.files, self.address)
+        return is_own and starting.has_keys(self.files, self.own)
 
     async def _make_keys(self) -> None:
         authority = self.files.authority
         if not authority.key.exists() or not authority.certificate.exists():
             authority.write(certificates.new_authority(time.time()))
-        starting.issue_for_manager(self.files, self.host, self.address)
+        starting.issue_for_manager(self.files, self.host, self.own)
         name = certificates.HOST + self.host
         self.files.host.write(certificates.issue(authority.read(), name, now=time.time()))
 
@@ -78,9 +81,9 @@ class Founder:
         if self.files.is_member and self.files.etcd_settings.exists():
             await starting.start_etcd(self.files, self.files.etcd_settings.read_text())
             return
-        members = {self.host: etcd.url(self.address, self._port + 1)}
+        members = {self.host: [etcd.url(each, self._port + 1) for each in self.own.for_peers]}
         text = etcd.settings(
-            self.files, self.host, self.address, members=members, is_first=True, keeps_data=self.takes_over
+            self.files, self.host, self.own, members=members, is_first=True, keeps_data=self.takes_over
         )
         try:
             await starting.start_etcd(self.files, text)
@@ -98,14 +101,15 @@ class Founder:
                 await keep_hosts_alive(store)
         async with etcd.administration(self.files) as admin:
             # Its first start bound it to loopback, or to the address of an earlier attempt.
-            await etcd.announce(self.files, admin, self.address)
+            await etcd.announce(self.files, admin, self.own)
             await admit_first(admin, self.host)
-        own = own_admission(self.files, self.host, self.address)
+        own = own_admission(self.files, self.host, self.own.first)
         settings = ClusterSettings(
             encryption=self.encryption,
             authorities=(self.files.authorities.read_text(),),
             mesh_port=self.mesh.port,
             mesh_network=self.mesh.network,
+            path_mtu_bytes=self.mesh.path_mtu_bytes,
         )
         async with etcd.store(self.files) as store:
             if not self.takes_over:  # An existing cluster's networks keep their isolation.

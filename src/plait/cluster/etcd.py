@@ -11,16 +11,17 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from plait.cluster import local_faults, options, services
+from plait.cluster.addresses import Addresses
 from plait.cluster.files import Files, write
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
 from plait.store.api import StoreError
-from plait.store.etcd.admin import EtcdAdmin
+from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
 
@@ -102,6 +103,14 @@ def peer_url(files: Files, address: str) -> str:
     return url(address, port(files) + 1)
 
 
+def peer_urls(files: Files, own: Addresses) -> list[str]:
+    return [peer_url(files, each) for each in own.for_peers]
+
+
+def endpoints(files: Files, own: Addresses) -> list[str]:
+    return sorted(endpoint(files, each) for each in own.advertised)
+
+
 def url(address: str, port: int) -> str:
     return f"https://{endpoint_text(address, port)}"
 
@@ -129,9 +138,9 @@ def installed_version() -> str:
 def settings(
     files: Files,
     name: str,
-    address: str,
+    own: Addresses,
     *,
-    members: dict[str, str],
+    members: Mapping[str, Sequence[str]],
     is_first: bool,
     keeps_data: bool = False,
 ) -> str:
@@ -140,7 +149,6 @@ def settings(
     `keeps_data`: it has run before, with the name and the folder that Debian gave it.
     """
     number = USUAL_PORT if keeps_data else port(files)
-    own, peer = url(address, number), url(address, number + 1)
     tls = {
         "CERT_FILE": files.server.certificate,
         "KEY_FILE": files.server.key,
@@ -149,12 +157,9 @@ def settings(
     }
     lines = {
         **({} if keeps_data else {"NAME": name, "DATA_DIR": DATA}),
-        "INITIAL_CLUSTER": ",".join(f"{member}={at}" for member, at in members.items()),
+        "INITIAL_CLUSTER": ",".join(f"{member}={at}" for member, urls in members.items() for at in urls),
         "INITIAL_CLUSTER_STATE": "new" if is_first else "existing",
-        "INITIAL_ADVERTISE_PEER_URLS": peer,
-        "LISTEN_PEER_URLS": peer,
-        "LISTEN_CLIENT_URLS": f"{own},https://127.0.0.1:{number}",
-        "ADVERTISE_CLIENT_URLS": own,
+        **_urls(own, number),
         "STRICT_RECONFIG_CHECK": "true",
         # Agents may compact only while etcd has no users.
         "AUTO_COMPACTION_RETENTION": "1h",
@@ -163,6 +168,24 @@ def settings(
     }
     head = "# etcd on a manager of Plait's. Written by 'plait cluster'.\n"
     return head + "".join(f"ETCD_{name}={value}\n" for name, value in lines.items()) + _ONLY_MANAGERS
+
+
+def _urls(own: Addresses, port: int) -> dict[str, str]:
+    anywhere = [local_faults.ANY_ADDRESS]
+    places = {
+        "INITIAL_ADVERTISE_PEER_URLS": (own.for_peers, port + 1),
+        "LISTEN_PEER_URLS": (own.bound or anywhere, port + 1),
+        "LISTEN_CLIENT_URLS": ((*own.bound, "127.0.0.1") if own.bound else anywhere, port),
+        "ADVERTISE_CLIENT_URLS": (own.advertised, port),
+    }
+    return {name: ",".join(url(each, number) for each in at) for name, (at, number) in places.items()}
+
+
+def changed(text: str, lines: Mapping[str, str]) -> str:
+    """Return etcd's environment with other values of some settings."""
+    for name, value in lines.items():
+        text = re.sub(f"(?m)(?<=^ETCD_{name}=).*", value, text)
+    return text
 
 
 def admits_any_peer(files: Files) -> bool:
@@ -236,11 +259,9 @@ def update_unit(files: Files) -> None:
         services.start_if_failed(unit)
 
 
-def change_address(files: Files, address: str) -> None:
-    """Restart etcd at another address of this host, with its data."""
-    former = local_faults.etcd_address(files.folder) or address
-    before, after = (url(each, 0).removesuffix("0") for each in (former, address))
-    start(files, files.etcd_settings.read_text().replace(before, after))
+def change_address(files: Files, own: Addresses) -> None:
+    """Restart etcd at other addresses of this host, with its data."""
+    start(files, changed(files.etcd_settings.read_text(), _urls(own, port(files))))
 
 
 def has_earlier_data(files: Files) -> bool:
@@ -312,16 +333,26 @@ def _tls(files: Files) -> Tls:
 
 async def voters(admin: EtcdAdmin) -> list[str]:
     """Return the client endpoints of all voting members, as `address:port`."""
-    urls = [url for each in await admin.members() if not each.is_learner for url in each.client_urls]
-    return sorted(url.removeprefix("https://") for url in urls)
+    return sorted(at for each in await by_voter(admin) for at in each)
 
 
-async def announce(files: Files, admin: EtcdAdmin, address: str) -> None:
-    """Set the peer URL of the member that serves clients at `address` to that address too."""
-    peer = peer_url(files, address)
+async def by_voter(admin: EtcdAdmin) -> list[list[str]]:
+    """Return the client endpoints of each voting member."""
+    return sorted(
+        clients_of(each) for each in await admin.members() if each.client_urls and not each.is_learner
+    )
+
+
+def clients_of(member: Member) -> list[str]:
+    return sorted(each.removeprefix("https://") for each in member.client_urls)
+
+
+async def announce(files: Files, admin: EtcdAdmin, own: Addresses) -> None:
+    """Set the peer URLs of the member that serves clients at these addresses."""
+    peers = peer_urls(files, own)
     for each in await admin.members():
-        if url(address, port(files)) in each.client_urls and each.peer_urls != (peer,):
-            await admin.move(each.id, peer)
+        if clients_of(each) == endpoints(files, own) and set(each.peer_urls) != set(peers):
+            await admin.move(each.id, *peers)
 
 
 async def until_ready(files: Files, admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:

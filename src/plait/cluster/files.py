@@ -4,6 +4,7 @@ cluster.toml            the agent's options that the cluster has decided
 pki/ca.crt              the CA certificates that this host trusts
 pki/host.crt, .key      this host's identity
 pki/recovery            the last recovery that this host has followed
+pki/managers            all addresses of each manager, of which cluster.toml has one
 pki/machine             the machine that has this identity (`machine.py`)
 pki/recovering          the decisions of an unfinished recovery (`recovery_plan.py`)
 pki/ca.key              the CA's private key; this file and those below are only on managers

@@ -6,6 +6,7 @@ over a connection that is verified against this CA. A member authenticates with 
 """
 
 import asyncio
+import errno
 import ssl
 import time
 from contextlib import suppress
@@ -102,7 +103,7 @@ class Authorities(msgspec.Struct, frozen=True):
 class Admitted(msgspec.Struct, frozen=True):
     """The settings that a member needs. `managers` are etcd's endpoints, as `address:port`.
 
-    `may_manage` is true if the host's token is a manager token. For `mesh_port` and `mesh_network`, see
+    `may_manage` is true if the host's token is a manager token. For the mesh's options, see
     `ClusterSettings`.
     """
 
@@ -114,6 +115,13 @@ class Admitted(msgspec.Struct, frozen=True):
     mesh_port: int | None = None
     mesh_network: str | None = None
     recovery: Recovery = Recovery()
+    path_mtu_bytes: int | None = None
+    endpoints: list[list[str]] = []
+
+    @property
+    def by_manager(self) -> list[list[str]]:
+        """All endpoints of each manager. Earlier versions send and read only `managers`, with one each."""
+        return self.endpoints or [[each] for each in self.managers]
 
 
 class Authority(msgspec.Struct, frozen=True):
@@ -208,6 +216,11 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
     except ssl.SSLError as error:
         raise NoAnswer(f"no manager answers at {at}: {error.reason}") from None
     except (OSError, ValueError) as error:
+        if isinstance(error, OSError) and error.errno == errno.ENETUNREACH:
+            raise NoAnswer(
+                f"this host has no route to the manager at {at}: both need an address of one IP version, "
+                "which 'plait cluster set-address' adds to a manager"
+            ) from None
         reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         raise NoAnswer(
             f"no manager answers at {at}: {reason}: is 'plait-manager' running there, and is TCP port "

@@ -6,8 +6,9 @@ The host's files are written last, so an interrupted join leaves nothing behind 
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 
-from plait.cluster import certificates, etcd, join_protocol, options
+from plait.cluster import certificates, etcd, join_protocol, options, reaching
 from plait.cluster.certificates import Identity
 from plait.cluster.files import Files, write
 from plait.cluster.join_protocol import (
@@ -22,6 +23,42 @@ from plait.cluster.join_protocol import (
     Question,
 )
 from plait.cluster.tokens import Token
+from plait.model.mesh import endpoint
+
+
+async def locate(token: Token) -> Token:
+    """Return the token with the best address at which its cluster answers, or else the likeliest."""
+
+    async def answers(address: str) -> bool:
+        with suppress(NotAdmitted, ValueError):
+            told = certificates.each_of((await join_protocol.ask_stranger(address, token.port)).certificates)
+            return token.authority in (certificates.fingerprint(each.encode()) for each in told)
+        return False
+
+    if not token.others:
+        return token
+    routed = reaching.candidates(token.addresses)
+    likeliest = next((each for each in token.addresses if each in routed), token.address)
+    return replace(token, address=await reaching.best(token.addresses, answers) or likeliest, others=())
+
+
+async def find_store(files: Files, token: Token, admitted: Admitted) -> list[str]:
+    """Return one etcd endpoint of each manager for a host that has just joined. Raises NotAdmitted."""
+    managers = admitted.by_manager
+    known = [endpoint(at)[0] for each in managers for at in each]
+    if token.address not in known and not any([await reaching.answering(files, each) for each in managers]):
+        raise NotAdmitted(
+            f"the store does not answer at {', '.join(known)}: run 'plait cluster set-address "
+            f"{token.address}' on the manager, then repeat this command"
+        )
+    options.note_managers(files, managers)
+    return await reaching.choose(files, managers)
+
+
+def manager_addresses(files: Files) -> list[str]:
+    """Return the managers' addresses that may work from here, those in use first."""
+    others = (at for each in options.manager_addresses(files) for at in reaching.candidates(each))
+    return list(dict.fromkeys((*options.managers(files), *others)))
 
 
 async def join(files: Files, token: Token, host: str) -> Admitted:
@@ -73,7 +110,7 @@ async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
     trusted = files.authorities.read_text()
     member = None if isinstance(question, AskToRevive) else files.host
     reasons = []
-    for manager in options.managers(files):
+    for manager in manager_addresses(files):
         try:
             return await join_protocol.ask(manager, JOIN_PORT, question, kind, trusted=trusted, member=member)
         except join_protocol.NoAnswer as error:
@@ -98,5 +135,5 @@ async def greet_managers(files: Files, others: Iterable[str] = ()) -> dict[str, 
                     address, JOIN_PORT, AskAuthorities(), Authorities, trusted=trusted, member=own
                 )
 
-    await asyncio.gather(*map(greet, {*options.managers(files), *others}))
+    await asyncio.gather(*map(greet, {*manager_addresses(files), *others}))
     return answers

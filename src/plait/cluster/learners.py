@@ -24,13 +24,18 @@ def address_of(member: Member) -> str:
     return urlsplit(member.peer_urls[0]).hostname or ""
 
 
+def addresses_of(member: Member) -> set[str]:
+    """Return all of a member's peer addresses."""
+    return {urlsplit(each).hostname or "" for each in member.peer_urls}
+
+
 def host_of(member: Member, members: Sequence[Member], managers: Sequence[Admission]) -> str:
     """Return the name of a member's host, or the member's address if the name is not certain."""
     if member.name:
         return member.name
     waiting = _without_etcd(members, managers)
     # A manager's record has the source address of its packets, which may differ from its etcd's address.
-    likely = [each for each in waiting if each.address == address_of(member)] or waiting
+    likely = [each for each in waiting if each.address in addresses_of(member)] or waiting
     return likely[0].host if len(likely) == 1 else address_of(member)
 
 
@@ -61,5 +66,5 @@ async def remove_abandoned(store: Store, admin: EtcdAdmin) -> None:
 def _without_etcd(members: Sequence[Member], managers: Sequence[Admission]) -> list[Admission]:
     """Return the managers whose etcd has never started."""
     # An etcd that was taken over keeps its own name, so its address counts, too.
-    started = {text for each in members if each.name for text in (each.name, address_of(each))}
+    started = {text for each in members if each.name for text in (each.name, *addresses_of(each))}
     return [each for each in managers if started.isdisjoint((each.host, each.address))]

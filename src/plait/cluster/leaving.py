@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.cluster import admission, etcd, joining, local_faults, managing, options, services
+from plait.cluster import addresses, admission, etcd, joining, managing, options, services
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.services import MachineError
@@ -52,12 +52,12 @@ class Leaver:
 
     async def _resign(self) -> None:
         managing.ensure_administrator(self.files)
-        own = local_faults.etcd_address(self.files.folder)
+        own = addresses.of_etcd(self.files)
         with self._unless_forced():
             async with etcd.administration(self.files) as admin:
-                self._was_last = own is not None and await etcd.voters(admin) == [
-                    etcd.endpoint(self.files, own)
-                ]
+                self._was_last = own is not None and await etcd.voters(admin) == etcd.endpoints(
+                    self.files, own
+                )
             if not self._was_last:
                 await managing.demote(self.files, self.host)
             elif not self.is_forced:

@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 UNFINISHED = "unfinished"
 """The file with the name of a command that has begun. The command locks the file while it runs."""
+ANY_ADDRESS = "0.0.0.0"
+"""With this address, a program in Go listens in both IP versions."""
 
 _REMEDIES = {
     "init": "repeat it, or undo it with 'plait cluster leave'",
@@ -46,15 +48,18 @@ def faults(folder: Path) -> Iterator[Fault]:
     if command:
         remedy = _REMEDIES.get(command, "repeat it")
         yield Fault(f"'plait cluster {command}' has not finished on this host", remedy)
-    address, chosen = etcd_address(folder), _text(folder / "cluster.toml")
+    addresses, chosen = etcd_addresses(folder), _text(folder / "cluster.toml")
     if not chosen:
         return
     named = re.search('^underlay_address = "(.+)"$', chosen, re.M)
-    if address and not _is_local(address):
-        yield Fault(f"this manager's etcd listens at {address}, {_IS_GONE}", _SET_ADDRESS)
+    of_nat = "".join(re.findall("^advertised_addresses = .*", chosen, re.M))
+    needed = etcd_bound(folder) or [each for each in addresses if f'"{each}"' not in of_nat][:1]
+    is_voter = any(re.search(rf"[/,]\[?{re.escape(each)}\]?:", chosen) for each in addresses)
+    if gone := [each for each in needed if not _is_local(each)]:
+        yield Fault(f"this manager's etcd listens at {gone[0]}, {_IS_GONE}", _SET_ADDRESS)
     elif named and not _is_local(named[1]):
         yield Fault(f"this host has joined with --address {named[1]}, {_IS_GONE}", _SET_ADDRESS)
-    elif address and not command and not re.search(rf"[/,]\[?{re.escape(address)}\]?:", chosen):
+    elif addresses and not command and not is_voter:
         yield Fault(
             "this host has a manager's keys, but its etcd is not a member of the cluster",
             "run 'plait cluster demote', or 'plait cluster promote TOKEN'",
@@ -94,9 +99,23 @@ def unfinished(folder: Path) -> str:
 
 
 def etcd_address(folder: Path) -> str | None:
-    """Return the address at which this manager's etcd listens; None on other hosts."""
-    found = re.search(r"^ETCD_ADVERTISE_CLIENT_URLS=https://(.+):\d+$", _text(folder / "etcd.env"), re.M)
-    return found[1].strip("[]") if found else None
+    """Return the first address of this manager's etcd; None on other hosts."""
+    return next(iter(etcd_addresses(folder)), None)
+
+
+def etcd_addresses(folder: Path) -> tuple[str, ...]:
+    """Return all addresses that this host's etcd advertises."""
+    return _addresses_in(folder, "ADVERTISE_CLIENT_URLS")
+
+
+def etcd_bound(folder: Path) -> tuple[str, ...]:
+    """Return the addresses that this host's etcd binds; none if it listens at any."""
+    return tuple(each for each in _addresses_in(folder, "LISTEN_PEER_URLS") if each != ANY_ADDRESS)
+
+
+def _addresses_in(folder: Path, setting: str) -> tuple[str, ...]:
+    urls = "".join(re.findall(f"^ETCD_{setting}=(.*)", _text(folder / "etcd.env"), re.M))
+    return tuple(each.strip("[]") for each in re.findall(r"https://([^,]+):\d+", urls))
 
 
 @contextmanager

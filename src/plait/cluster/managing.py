@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from plait.cluster import (
+    addresses,
     admission,
     certificates,
     etcd,
@@ -19,9 +20,11 @@ from plait.cluster import (
     learners,
     local_faults,
     options,
+    reaching,
     services,
     starting,
 )
+from plait.cluster.addresses import Addresses
 from plait.cluster.files import Files, write
 from plait.cluster.join_protocol import AskForAuthority, Authority
 from plait.cluster.services import MachineError
@@ -51,17 +54,17 @@ class NewManager:
 
     files: Files
     host: str
-    address: str
+    own: Addresses
     secret: str
 
     def steps(self) -> list[Step]:
         return [
-            *starting.before_etcd(self.files, self.address),
+            *starting.before_etcd(self.files, self.own),
             Step("fetch the CA's key", lambda: False, self._get_key),
-            starting.sign_certificates(self.files, self.host, self.address),
+            starting.sign_certificates(self.files, self.host, self.own),
             Step(
-                f"start etcd with TLS at {etcd.endpoint(self.files, self.address)}",
-                lambda: starting.has_etcd(self.files, self.address),
+                f"start etcd with TLS at {etcd.endpoint(self.files, self.own.first)}",
+                lambda: starting.has_etcd(self.files, self.own),
                 lambda: self._or_withdraw(self._start_etcd),
             ),
             Step("become a voting member of etcd", lambda: False, lambda: self._or_withdraw(self._vote)),
@@ -94,7 +97,7 @@ class NewManager:
         def is_own(member: Member) -> bool:
             at = learners.address_of(member)
             is_here = member.name == self.host or device_with_address(at) is not None
-            return at == self.address or (member.is_learner and is_here)
+            return self.own.first in learners.addresses_of(member) or (member.is_learner and is_here)
 
         return [each for each in await admin.members() if is_own(each)]
 
@@ -106,24 +109,26 @@ class NewManager:
                 # it has.
                 await _remove(admin, each)
             members = await self._add_learner(admin)
-        await joining.greet_managers(self.files, map(learners.address_of, members))
+        await joining.greet_managers(
+            self.files, (at for each in members for at in learners.addresses_of(each))
+        )
         etcd.stop(self.files)
         shutil.rmtree(etcd.DATA, ignore_errors=True)
-        peers = {each.name or self.host: each.peer_urls[0] for each in members}
-        text = etcd.settings(self.files, self.host, self.address, members=peers, is_first=False)
+        peers = {each.name or self.host: each.peer_urls for each in members}
+        text = etcd.settings(self.files, self.host, self.own, members=peers, is_first=False)
         try:
             await starting.start_etcd(self.files, text)
         except MachineError:
             raise MachineError(
                 "etcd has not joined the other managers (see 'journalctl -u plait-etcd'): allow TCP port "
-                f"{etcd.port(self.files) + 1} between all managers, which must reach {self.address} "
-                "without a NAT, then repeat this command"
+                f"{etcd.port(self.files) + 1} between all managers, which must reach {self.own.first} "
+                "(behind a NAT, name the public address with --address), then repeat this command"
             ) from None
 
     async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
-        own = etcd.peer_url(self.files, self.address)
+        own = etcd.peer_urls(self.files, self.own)
         try:
-            return await _when_possible(lambda: admin.add_learner(own), _LEARNS_WITHIN_S)
+            return await _when_possible(lambda: admin.add_learner(*own), _LEARNS_WITHIN_S)
         except StoreError:
             if not (waiting := await unfinished_promotions(self.files, besides=self.host)):
                 raise
@@ -143,21 +148,23 @@ class NewManager:
 
     async def _vote_by(self, manager: str) -> None:
         async with etcd.administration(self.files, manager) as admin:
-            own = (each for each in await admin.members() if learners.address_of(each) == self.address)
+            own = (each for each in await admin.members() if self.own.first in learners.addresses_of(each))
             if (member := next(own, None)) is None:
                 raise MachineError(
                     "another manager has removed this host's etcd in the meantime: repeat this command"
                 )
             if member.is_learner:
                 await _when_possible(lambda: admin.promote(member.id), _LEARNS_WITHIN_S)
-            url = options.store_url(self.files, await etcd.voters(admin))
-        options.change(self.files, {"store": url})
+            await reaching.follow(self.files, await etcd.by_voter(admin))
+        options.change(self.files, addresses.as_options(self.own.named, sets_underlay=False))
         services.restart(services.AGENT)
 
     def _others(self) -> list[str]:
         """Return the etcd endpoints of the existing managers."""
         return [
-            etcd.endpoint(self.files, each) for each in options.managers(self.files) if each != self.address
+            etcd.endpoint(self.files, each)
+            for each in options.managers(self.files)
+            if each not in self.own.advertised
         ]
 
 
@@ -190,8 +197,8 @@ async def demote(files: Files, name: str) -> None:
         hosts = {each: learners.host_of(each, members, managers) for each in members}
         is_own = name == options.read(files)["host"]
         names = {name, local_faults.etcd_address(files.folder)} if is_own else {name}
-        found = [each for each in members if names & {hosts[each], learners.address_of(each)}]
-        staying = [each for each in await etcd.voters(admin) if each not in _clients(found)]
+        found = [each for each in members if names & {hosts[each], *learners.addresses_of(each)}]
+        staying = [each for each in await etcd.by_voter(admin) if each not in map(etcd.clients_of, found)]
         if not staying:
             raise MachineError(f"host {name!r} is the last manager: promote another host first")
         # An earlier attempt may have removed its etcd already.
@@ -200,10 +207,10 @@ async def demote(files: Files, name: str) -> None:
                 f"host {name!r} is not a manager: the managers are {', '.join(sorted(hosts.values()))}"
             )
     # Send the request to the other members, because a member that removes itself stops before it answers.
-    async with etcd.administration(files, *staying) as admin:
+    async with etcd.administration(files, *await reaching.choose(files, staying)) as admin:
         for each in found:
             await _remove(admin, each)
-    options.change(files, {"store": options.store_url(files, staying)})
+    await reaching.follow(files, staying)
     async with etcd.store(files) as store:
         for host in {name, *map(hosts.__getitem__, found)} & {each.host for each in managers}:
             await admission.resigned(store, host)
@@ -262,11 +269,6 @@ def step_down(files: Files) -> None:
     if files.is_manager:
         etcd.set_aside(files)
         resign(files)
-
-
-def _clients(members: Sequence[Member]) -> set[str]:
-    """Return these members' client endpoints, as `address:port`."""
-    return {url.removeprefix("https://") for each in members for url in each.client_urls}
 
 
 async def _oldest_version(files: Files, managers: Sequence[str]) -> str:

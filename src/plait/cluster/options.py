@@ -3,23 +3,27 @@
 import json
 import tomllib
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
+import msgspec
+
 from plait.cluster.files import Files, write
-from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption
+from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, endpoint
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
 
 
 class MeshOptions(NamedTuple):
-    """The mesh's UDP port and prefix for all hosts; None leaves one to each host's own configuration."""
+    """The mesh's UDP port, prefix and path MTU for all hosts; None leaves one to each host."""
 
     port: int | None = None
     network: str | None = None
+    path_mtu_bytes: int | None = None
 
     def as_options(self) -> dict[str, Any]:
-        named = {"mesh_port": self.port, "mesh_network": self.network}
+        named = {"mesh_port": self.port, "mesh_network": self.network, "path_mtu_bytes": self.path_mtu_bytes}
         return {name: value for name, value in named.items() if value is not None}
 
 
@@ -51,9 +55,9 @@ def read(files: Files) -> dict[str, Any]:
 
 
 def change(files: Files, options: Mapping[str, Any]) -> bool:
-    """Set some options and keep the others; return whether the file changed."""
+    """Set or remove (None) some options and keep the others; return whether the file changed."""
     before = read(files)
-    after = {**before, **options}
+    after = {name: value for name, value in {**before, **options}.items() if value is not None}
     if after == before:
         return False
     lines = (f"{name} = {_toml(value)}\n" for name, value in after.items())
@@ -66,7 +70,29 @@ def _toml(value: object) -> str:
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
+def note_managers(files: Files, endpoints: Sequence[Sequence[str]]) -> None:
+    """Keep all addresses of the managers, each of which has these etcd endpoints."""
+    addresses = sorted([endpoint(at)[0] for at in each] for each in endpoints)
+    if addresses != _noted(files):
+        write(files.pki / "managers", msgspec.json.encode(addresses))
+
+
+def manager_addresses(files: Files) -> list[list[str]]:
+    """Return all addresses of each manager, the one in use first."""
+    noted = _noted(files)
+    return [
+        list(dict.fromkeys((used, *(at for each in noted if used in each for at in each))))
+        for used in managers(files)
+    ]
+
+
+def _noted(files: Files) -> list[list[str]]:
+    with suppress(OSError, msgspec.DecodeError):
+        return msgspec.json.decode((files.pki / "managers").read_bytes(), type=list[list[str]])
+    return []
+
+
 def managers(files: Files) -> list[str]:
-    """Return the managers' addresses, from the URL of the store."""
+    """Return one address of each manager, from the URL of the store."""
     servers = urlsplit(str(read(files).get("store", ""))).netloc
     return [urlsplit(f"//{each}").hostname or "" for each in servers.split(",") if each]

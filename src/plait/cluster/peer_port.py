@@ -57,7 +57,8 @@ class PeerPort:
             return
         port, oldest = etcd.OWN_PORT + 1, time.monotonic() - REMEMBER_S
         self._proven_at = {address: at for address, at in self._proven_at.items() if at > oldest}
-        managers = map(ip_address, sorted({*self._proven_at, *options.managers(self._files)}))
+        known = (at for each in options.manager_addresses(self._files) for at in each)
+        managers = map(ip_address, sorted({*self._proven_at, *known}))
         rules = (f"ip{'6' * (each.version == 6)} saddr {each} tcp dport {port} accept" for each in managers)
         try:
             namespaces.run("nft", "-f", "-", lines=_TABLE.format(accepted="\n".join(rules), port=port))

@@ -5,7 +5,6 @@ Rule 2: etcd serves only loopback until it is complete and has its users.
 Rule 3: a store that hosts may have used is never filled again.
 """
 
-import re
 import time
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,7 +12,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from plait.cluster import bootstrap, certificates, etcd, machine, options, services, starting
+from plait.cluster import addresses, bootstrap, certificates, etcd, machine, options, services, starting
 from plait.cluster.files import Files, write
 from plait.cluster.recovery_plan import Plan, members
 from plait.cluster.steps import Step
@@ -44,19 +43,19 @@ class Recoverer:
 
     def steps(self) -> list[Step]:
         files, plan = self.files, self.plan
-        own, settings = etcd.endpoint(files, plan.address), plan.settings
+        own, settings = etcd.endpoint(files, plan.own.local), plan.settings
         works = {
             "set aside the data of this host's etcd, if it has any": self._set_aside,
             f"sign a manager's certificates with {'a new' if plan.has_new_ca else 'the'} CA": self._sign,
             "fill a new etcd from the copy": self._fill,
         }
         # A member keeps its options, because it may be at another stage of `plait cluster encrypt`.
-        mesh = options.MeshOptions(settings.mesh_port, settings.mesh_network)
+        mesh = options.MeshOptions(settings.mesh_port, settings.mesh_network, settings.path_mtu_bytes)
         encryption = options.read(files).get("encryption", settings.encryption)
-        named = plan.address if "underlay_address" in options.read(files) else None
+        named = addresses.as_options(plan.own.named, sets_underlay="underlay_address" in options.read(files))
         *configure, start_agent = starting.as_member(files, plan.host, [own], encryption, named, mesh=mesh)
         return [
-            *starting.before_etcd(files, plan.address),
+            *starting.before_etcd(files, plan.own),
             *(Step(what, lambda: self.plan.is_filled, work) for what, work in works.items()),
             Step(f"start etcd with TLS at {own}", lambda: False, self._open),
             *configure,
@@ -81,20 +80,22 @@ class Recoverer:
         files, plan = self.files, self.plan
         files.authority.write(certificates.Identity("".join(plan.authorities).encode(), plan.key))
         files.next_authority.unlink(missing_ok=True)
-        starting.issue_for_manager(files, plan.host, plan.address)
+        starting.issue_for_manager(files, plan.host, plan.own)
         files.host.write(certificates.issue(files.signer(), certificates.HOST + plan.host, now=time.time()))
         files.note_recovery(plan.recovery)
         machine.forget(files.folder)
 
     def _settings(self) -> str:
-        peers = {self.plan.host: etcd.peer_url(self.files, self.plan.address)}
-        text = etcd.settings(self.files, self.plan.host, self.plan.address, members=peers, is_first=True)
+        peers = {self.plan.host: etcd.peer_urls(self.files, self.plan.own)}
+        text = etcd.settings(self.files, self.plan.host, self.plan.own, members=peers, is_first=True)
         # The token changes the id of etcd's cluster, so that it refuses its former peers.
         return f"{text}ETCD_INITIAL_CLUSTER_TOKEN={self.plan.identity}\n"
 
     async def _fill(self) -> None:
         files, local = self.files, etcd.endpoint(self.files)
-        await starting.start_etcd(files, re.sub("(?<=LISTEN_CLIENT_URLS=).*,", "", self._settings()))
+        await starting.start_etcd(
+            files, etcd.changed(self._settings(), {"LISTEN_CLIENT_URLS": f"https://{local}"})
+        )
         async with etcd.store(files, local) as store, etcd.administration(files, local) as admin:
             for portion in commits(Put(*each) for each in self._records().items()):
                 await store.commit([], portion)

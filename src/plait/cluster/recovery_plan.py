@@ -10,12 +10,15 @@ from uuid import uuid4
 import msgspec
 from msgspec.structs import replace
 
-from plait.cluster import certificates, etcd, join_protocol, options, renewal, standby
+from plait.cluster import certificates, etcd, join_protocol, joining, options, reaching, renewal, standby
+from plait.cluster.addresses import Addresses
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.standby import Copies, Copy
 from plait.model.codec import decode
 from plait.model.membership import Admission, ClusterSettings, Recovery
+from plait.model.mesh import MeshHost
+from plait.net.netlink import all_addresses
 from plait.store import keys
 from plait.store.api import StoreDenied, StoreError
 from plait.store.moving.records import OF_JOINED_HOSTS
@@ -41,10 +44,15 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     has_new_ca: bool
     dead: tuple[str, ...]
     is_filled: bool = False
+    addresses: Addresses | None = None
+
+    @property
+    def own(self) -> Addresses:
+        return self.addresses or Addresses.only(self.address)
 
     @property
     def settings(self) -> ClusterSettings:
-        return replace(_settings(self.copy), authorities=self.authorities)
+        return replace(settings_of(self.copy), authorities=self.authorities)
 
 
 def members(copy: Copy) -> list[Admission]:
@@ -83,7 +91,7 @@ def choose_copy(files: Files, copies: Copies, file: Path | None) -> Copy:
 
 
 async def decide(
-    files: Files, copy: Copy, *, host: str, address: str, is_forced: bool, is_own_copy: bool
+    files: Files, copy: Copy, *, host: str, own: Addresses, is_forced: bool, is_own_copy: bool
 ) -> Plan:
     """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here."""
     now, admitted = time.time(), members(copy)
@@ -94,25 +102,28 @@ async def decide(
     if files.is_manager:
         with suppress(*([MachineError] if is_forced else [])):
             signer = renewal.usable_signer(files, now)
-    known = {*options.managers(files), *(each.address for each in managers)}
+    places = {each.host: _addresses_of(each, copy) - set(own.advertised) for each in others}
+    known = {*joining.manager_addresses(files), *(at for each in managers for at in places[each.host])}
     terms, is_outdated = await asyncio.gather(
-        _terms({*known, *(each.address for each in others)} - {address}), _is_outdated(files, copy, known)
+        _terms(known.union(*places.values()) - set(own.advertised) - all_addresses()),
+        _is_outdated(files, copy, known),
     )
     term = max(files.recovery().term, copy.recovery.term)
     if not is_forced:
         # A file that the operator names may be from any store, so it proves nothing about this one.
         _refuse_needless(terms, term, is_outdated=is_outdated and is_own_copy, has_ca=signer is not None)
-    before = _settings(copy).authorities
+    before = settings_of(copy).authorities
     trusted = certificates.each_of(files.authorities.read_text()) if signer else []
     new = signer or certificates.new_authority(now)
-    dead = tuple(each.host for each in managers if each.address not in terms)
+    dead = tuple(each.host for each in managers if places[each.host].isdisjoint(terms))
     former = (
         *copy.recovery.former_authorities,
         *(certificates.fingerprint(each.encode()) for each in before),
     )
     return Plan(
         host=host,
-        address=address,
+        address=own.first,
+        addresses=own,
         identity=str(uuid4()),
         copy=copy,
         recovery=Recovery(
@@ -129,6 +140,13 @@ async def decide(
         has_new_ca=signer is None,
         dead=dead,
     )
+
+
+def _addresses_of(member: Admission, copy: Copy) -> set[str]:
+    """Return where a host may answer. Its manager may have seen it at an address of another network."""
+    record = copy.records.get(keys.mesh_host(member.host))
+    in_mesh = decode(MeshHost, record).outside_addresses if record else []
+    return set(reaching.candidates(list(dict.fromkeys((member.address, *in_mesh)))))
 
 
 def _refuse_needless(terms: dict[str, int], term: int, *, is_outdated: bool | None, has_ca: bool) -> None:
@@ -182,5 +200,5 @@ async def _terms(addresses: Iterable[str]) -> dict[str, int]:
     return terms
 
 
-def _settings(copy: Copy) -> ClusterSettings:
+def settings_of(copy: Copy) -> ClusterSettings:
     return decode(ClusterSettings, copy.membership[keys.SETTINGS])

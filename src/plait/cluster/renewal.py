@@ -9,16 +9,18 @@ members restart one at a time.
 from contextlib import suppress
 
 from plait.cluster import (
+    addresses,
     certificates,
     etcd,
     join_protocol,
     joining,
-    local_faults,
     options,
+    reaching,
     returning,
     services,
     starting,
 )
+from plait.cluster.addresses import Addresses
 from plait.cluster.certificates import Identity
 from plait.cluster.files import Files, Paths, write
 from plait.cluster.join_protocol import (
@@ -62,10 +64,9 @@ async def renew(files: Files, now: float) -> None:
         question = AskToRenew(certificates.request(key).decode(), trusts=joining.trusted_by(files))
         admitted = await joining.ask_any(files, question, Admitted)
         files.host.write(Identity(admitted.certificate.encode(), key))
-    url = options.store_url(files, told.managers)
     # A client that etcd refuses reads its certificate again by itself. That is the case at a boot, when a
     # restart of the agent would fail the containers that Docker is starting.
-    if options.change(files, {"store": url}) or (is_due and not was_invalid) or is_new:
+    if await reaching.follow(files, told.by_manager) or (is_due and not was_invalid) or is_new:
         services.restart_running(services.AGENT, services.API)
     await _follow_encryption(files, told.encryption)
 
@@ -79,9 +80,9 @@ def sign_own(files: Files, now: float) -> None:
     if not (invalid := [each for each in names if not _is_usable(files, each, now)]):
         return
     signer = usable_signer(files, now)
-    address = local_faults.etcd_address(files.folder) or starting.LOOPBACK
+    own = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)
     for pair in invalid:
-        at = starting.manager_addresses(address, options.managers(files)) if pair == files.server else ()
+        at = starting.manager_addresses(files, own) if pair == files.server else ()
         pair.write(certificates.issue(signer, names[pair], now=now, addresses=at, key=pair.key_or_new()))
     services.restart_running(services.MANAGER)
 
@@ -140,7 +141,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
         # etcd reads the certificate and the key separately for each connection. So its key changes only with
         # the CA, when etcd restarts anyway.
         kept = server.key if certificates.is_signed_by(server.certificate, signing) else None
-        own = certificates.addresses(server.certificate)[0]
+        own = addresses.of_etcd(files) or Addresses.only(certificates.addresses(server.certificate)[0])
         starting.issue_for_manager(files, str(options.read(files)["host"]), own, server_key=kept)
     trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
     if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):

@@ -15,6 +15,7 @@ from plait.cluster import (
     local_faults,
     managing,
     options,
+    reaching,
     services,
     standby,
 )
@@ -91,11 +92,11 @@ async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say
         say(f"ask {token.address} to admit host {host!r} again")
         admitted = await joining.ask_to_join(token, host, key, returns=True)
     own = local_faults.etcd_address(files.folder)
-    is_voter = own is not None and etcd.endpoint(files, own) in admitted.managers
+    is_voter = own is not None and any(etcd.endpoint(files, own) in each for each in admitted.by_manager)
     if files.is_manager and not is_voter and (admitted.certificate or told.recovery != files.recovery()):
         say(f"stop this former manager's etcd, whose data stays in {etcd.data(files).parent}")
         managing.step_down(files)
-    has_moved = options.change(files, {"store": options.store_url(files, admitted.managers)})
+    has_moved = await reaching.follow(files, admitted.by_manager, trusted=admitted.authorities)
     if admitted.certificate:
         files.host.write(Identity(admitted.certificate.encode(), key))
         write(files.authorities, admitted.authorities.encode())

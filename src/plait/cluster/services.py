@@ -102,6 +102,15 @@ def start_if_failed(unit: str) -> None:
         _systemctl("start", unit)
 
 
+def start_switch() -> None:
+    """Start the distribution's Open vSwitch, unless the operator has masked it to run another."""
+    for unit in ("openvswitch-switch.service", "openvswitch.service"):
+        if _is_known(unit) and not (_DROP_INS / unit).is_symlink():
+            subprocess.run(["systemctl", "reset-failed", "ovs-vswitchd"], capture_output=True, check=False)
+            _systemctl("start", unit)
+            return
+
+
 def missing(packages: Mapping[str, str]) -> list[str]:
     """Return the packages whose program is not installed."""
     return [package for package, program in packages.items() if shutil.which(program) is None]

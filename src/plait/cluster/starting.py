@@ -6,24 +6,26 @@ does not name (`checkCertSAN` in listener_tls.go), and the kernel chooses that s
 
 import shutil
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_interface
 from typing import Any
 
-from plait.cluster import certificates, docker, etcd, local_faults, options, services
+from plait.cluster import addresses, certificates, docker, etcd, joining, local_faults, options, services
+from plait.cluster.addresses import Addresses
 from plait.cluster.files import Files
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.net import links
-from plait.net.netlink import device_with_address
+from plait.net.netlink import device_with_address, has_kernel_datapath
 from plait.net.source_address import ANY_HOST, source_towards
 
 OFF, MIGRATE, WIREGUARD = "off", "migrate", "wireguard"
 """The values of the agent's option `encryption`."""
 LOOPBACK = "127.0.0.1"
+_OPTIONAL_MODULE = "install openvswitch modprobe --ignore-install openvswitch || true"
 
 
-def before_etcd(files: Files, address: str) -> list[Step]:
+def before_etcd(files: Files, own: Addresses) -> list[Step]:
     """Return a manager's first steps. The checks run first, so that a refusal leaves nothing behind."""
 
     async def check() -> None:
@@ -36,17 +38,32 @@ def before_etcd(files: Files, address: str) -> list[Step]:
 
     installed = Step("install etcd", lambda: shutil.which(etcd.program()) is not None, install)
     room = Step("check the free disk space for etcd", files.etcd_settings.exists, check)
-    return [check_address(address), room, installed]
+    return [check_address(own), room, installed]
 
 
-def check_address(address: str) -> Step:
+def check_address(own: Addresses) -> Step:
     async def check() -> None:
-        if device_with_address(address) is None:
-            raise MachineError(
-                f"no device of this host has the address {address}: name one that 'ip address' shows"
-            )
+        addresses.check(own)
 
-    return Step(f"check that this host has the address {address}", lambda: False, check)
+    return Step(f"check this host's address {own}", lambda: False, check)
+
+
+def check_switch() -> Step:
+    """Return the step that starts Open vSwitch, whose unit fails without the kernel's module."""
+
+    async def check() -> None:
+        try:
+            services.start_switch()
+        except MachineError:
+            if has_kernel_datapath():
+                raise
+            raise MachineError(
+                "Open vSwitch does not start, and the kernel lacks the module openvswitch: install it (on "
+                "Ubuntu linux-modules-extra; for LXC, load it on the host), or choose the slower userspace "
+                f"datapath with: echo '{_OPTIONAL_MODULE}' >/etc/modprobe.d/openvswitch.conf"
+            ) from None
+
+    return Step("check that Open vSwitch runs", lambda: False, check)
 
 
 def install_wireguard() -> Step:
@@ -60,39 +77,40 @@ def install_wireguard() -> Step:
     return Step("install WireGuard", lambda: not services.missing(packages), install)
 
 
-def has_keys(files: Files, address: str) -> bool:
-    """Whether this host has the additional keys and certificates of a manager at `address`."""
-    own = (files.authority, files.administrator, files.server)
-    if not all(each.certificate.exists() and each.key.exists() for each in own):
+def has_keys(files: Files, own: Addresses) -> bool:
+    """Whether this host has the additional keys and certificates of a manager at these addresses."""
+    pairs = (files.authority, files.administrator, files.server)
+    if not all(each.certificate.exists() and each.key.exists() for each in pairs):
         return False
-    return certificates.addresses(files.server.certificate.read_bytes())[0] == address and names_sources(
-        files
-    )
+    named = certificates.addresses(files.server.certificate.read_bytes())
+    return named[0] == own.first and set(own.advertised) <= set(named) and names_sources(files)
 
 
 def names_sources(files: Files) -> bool:
     """Whether this manager's certificate names the sources of its connections to the other managers."""
     named = certificates.addresses(files.server.certificate.read_bytes())
-    return set(_sources(options.managers(files))) <= set(named)
+    return set(_sources(joining.manager_addresses(files))) <= set(named)
 
 
-def sign_certificates(files: Files, host: str, address: str) -> Step:
+def sign_certificates(files: Files, host: str, own: Addresses) -> Step:
     async def sign() -> None:
-        issue_for_manager(files, host, address)
+        issue_for_manager(files, host, own)
 
-    return Step(f"sign a manager's certificates for {address}", lambda: has_keys(files, address), sign)
+    return Step(f"sign a manager's certificates for {own}", lambda: has_keys(files, own), sign)
 
 
-def issue_for_manager(files: Files, host: str, address: str, *, server_key: bytes | None = None) -> None:
+def issue_for_manager(files: Files, host: str, own: Addresses, *, server_key: bytes | None = None) -> None:
     """Sign a manager's certificates with its copy of the CA's key. `server_key` None creates a new key."""
     authority, now = files.authority.read(), time.time()
     files.administrator.write(certificates.issue(authority, certificates.ADMINISTRATOR, now=now))
-    name, at = certificates.MANAGER + host, manager_addresses(address, options.managers(files))
+    name, at = certificates.MANAGER + host, manager_addresses(files, own)
     files.server.write(certificates.issue(authority, name, now=now, addresses=at, key=server_key))
 
 
-def has_etcd(files: Files, address: str) -> bool:
-    return local_faults.etcd_address(files.folder) == address and services.is_active(etcd.service(files))
+def has_etcd(files: Files, own: Addresses) -> bool:
+    return local_faults.etcd_addresses(files.folder) == own.advertised and services.is_active(
+        etcd.service(files)
+    )
 
 
 async def start_etcd(files: Files, settings: str) -> None:
@@ -112,16 +130,16 @@ def as_member(
     host: str,
     managers: Sequence[str],
     encryption: str,
-    address: str | None = None,
+    of_addresses: Mapping[str, Any] | None = None,
     *,
     mesh: options.MeshOptions = options.NO_MESH_OPTIONS,
 ) -> list[Step]:
-    """Return the steps that set up the agent. Without `address`, the route selects the underlay address."""
+    """Return the steps that set up the agent. `of_addresses`: see `addresses.as_options`."""
     wanted: dict[str, Any] = {
         "host": host,
         "store": options.store_url(files, managers),
         **options.shared(encryption, mesh),
-        **({} if address is None else {"underlay_address": address}),
+        **(of_addresses or {}),
     }
     if docker.is_installed():
         wanted["docker"] = True
@@ -130,7 +148,7 @@ def as_member(
         options.change(files, wanted)
 
     def is_configured() -> bool:
-        return options.read(files).items() >= wanted.items()
+        return all(options.read(files).get(name) == value for name, value in wanted.items())
 
     installed = [] if encryption == OFF else [install_wireguard()]
     return [*installed, Step("configure the agent", is_configured, configure), start_agent()]
@@ -155,17 +173,21 @@ def as_manager() -> Step:
     )
 
 
-def manager_addresses(address: str, managers: Iterable[str]) -> list[str]:
-    """Return `address` first, then the likely sources of connections to present and to future managers."""
-    device = device_with_address(address)
-    beside = [str(ip_interface(each).ip) for each in sorted(links.addresses(device))] if device else []
-    likely = [each for each in (*_sources(ANY_HOST), *beside) if _reaches(each, address)]
-    return list(dict.fromkeys([address, LOOPBACK, *_sources(managers), *likely]))
+def manager_addresses(files: Files, own: Addresses) -> list[str]:
+    """Return its addresses first, then the likely sources of connections to present and future managers."""
+    devices = filter(None, map(device_with_address, own.advertised))
+    beside = [str(ip_interface(each).ip) for device in devices for each in sorted(links.addresses(device))]
+    likely = [
+        each for each in (*_sources(ANY_HOST), *beside) if any(_reaches(each, at) for at in own.advertised)
+    ]
+    return list(
+        dict.fromkeys([*own.advertised, LOOPBACK, *_sources(joining.manager_addresses(files)), *likely])
+    )
 
 
 def _sources(managers: Iterable[str]) -> list[str]:
     """Return this host's addresses in connections to these managers."""
-    return [source for each in managers if (source := source_towards(each)) is not None]
+    return [source for each in managers if (source := source_towards(each)) and "%" not in source]
 
 
 def _reaches(source: str, address: str) -> bool:

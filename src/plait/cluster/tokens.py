@@ -1,8 +1,9 @@
-"""Join tokens, which name the CA to trust, the secret that admits a host, and a manager's address.
+"""Join tokens, which name the CA to trust, the secret that admits a host, and a manager's addresses.
 
-    plait-1-AUTHORITY-SECRET-ADDRESS:PORT
+    plait-1-AUTHORITY-SECRET-ADDRESS:PORT[_ADDRESS…]
 
-AUTHORITY is the fingerprint of the CA's certificate, SECRET 128 random bits, both in base32.
+AUTHORITY is the fingerprint of the CA's certificate, SECRET 128 random bits, both in base32. Further
+addresses have no brackets, which some shells would expand.
 """
 
 import hashlib
@@ -13,7 +14,10 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.mesh import endpoint_text
 
-_FORM = re.compile(r"plait-1-([a-z2-7]{52})-([a-z2-7]{26})-(\[[0-9a-f:.]+\]|[0-9.]+):(\d{1,5})")
+_FORM = re.compile(
+    r"plait-1-([a-z2-7]{52})-([a-z2-7]{26})"
+    r"-(\[[0-9a-f:.]+\]|[0-9.]+):(\d{1,5})((?:_[0-9a-f:.]+){0,15})"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,9 +28,15 @@ class Token:
     secret: str
     address: str
     port: int
+    others: tuple[str, ...] = ()
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        return self.address, *self.others
 
     def __str__(self) -> str:
-        return f"plait-1-{self.authority}-{self.secret}-{endpoint_text(self.address, self.port)}"
+        places = "_".join((endpoint_text(self.address, self.port), *self.others))
+        return f"plait-1-{self.authority}-{self.secret}-{places}"
 
 
 def parse(text: str) -> Token:
@@ -34,8 +44,9 @@ def parse(text: str) -> Token:
     found = _FORM.fullmatch("".join(text.split()).lower())
     if found is None or not 0 < int(found[4]) < 1 << 16:
         raise Invalid("this is not a join token: create one with 'plait cluster token' on a manager")
-    address = str(checks.ip(found[3].strip("[]"), "the token's address"))
-    return Token(found[1], found[2], address, int(found[4]))
+    written = (found[3].strip("[]") + found[5]).split("_")
+    address, *others = (str(checks.ip(each, "the token's address")) for each in written)
+    return Token(found[1], found[2], address, int(found[4]), tuple(others))
 
 
 def digest(secret: str) -> str:

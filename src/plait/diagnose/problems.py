@@ -336,7 +336,7 @@ class PairOfHosts(msgspec.Struct, frozen=True, kw_only=True):
     """Two living hosts, by name: `since` when they are connected, or (`answers` False) one has no answer.
 
     `relay`: the host that passes their packets on; "" if the path is direct. `slow`: what makes it slower
-    than it could be; "" if nothing does.
+    than it could be; "" if nothing does. `addresses`: where each of the two is reached, if that is known.
     """
 
     hosts: tuple[str, str]
@@ -344,6 +344,7 @@ class PairOfHosts(msgspec.Struct, frozen=True, kw_only=True):
     since: int
     relay: str = ""
     slow: str = ""
+    addresses: tuple[str, ...] = ()
 
     @property
     def way(self) -> str:
@@ -373,14 +374,22 @@ def pairs_of(states: Iterable[HostState]) -> tuple[PairOfHosts, ...]:
 
 def _pair(hosts: tuple[str, str], contacts: list[Contact], alive: Mapping[str, HostState]) -> PairOfHosts:
     worst = min(contacts, key=lambda each: (each.answers, not each.relay, -each.since))
-    slow = [f"a relay on {worst.relay}, because their NATs keep them apart"] if worst.relay else []
+    cause = "IP versions" if len({":" in each.address for each in contacts if each.address}) > 1 else "NATs"
+    slow = [f"a relay on {worst.relay}, because their {cause} keep them apart"] if worst.relay else []
     without_module = [host for host in hosts if "wireguard-go" in _encryption(alive[host])]
     if without_module:
         slow.append(f"wireguard-go on {' and '.join(without_module)}, because the kernel has no WireGuard")
     if all(IN_FRAGMENTS in _encryption(alive[host]) for host in hosts):
         slow.append("the largest packets in fragments, because the MTU is from before encryption")
     return PairOfHosts(
-        hosts=hosts, answers=worst.answers, since=worst.since, relay=worst.relay, slow="; ".join(slow)
+        hosts=hosts,
+        answers=worst.answers,
+        since=worst.since,
+        relay=worst.relay,
+        slow="; ".join(slow),
+        addresses=tuple(
+            each.address for host in hosts for each in contacts if each.host == host and each.address
+        ),
     )
 
 

@@ -24,6 +24,7 @@ from plait.model.entities import LiveHost
 from plait.model.host_uplink import version_of
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
 from plait.model.tunnels import Tunnel, own_ports
+from plait.net import own_addresses
 from plait.net.firewall import listing
 from plait.net.firewall.openings import Block, Needs, Opening, blocks, commands
 from plait.net.firewall.rules import Packet
@@ -71,12 +72,19 @@ def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = Fa
 
 
 def on_underlay(config: Config, ports: Iterable[Opening]) -> Needs:
-    """Return these ports, each with a packet of the underlay's device and IP version. Blocks."""
-    device, version = None, 4
+    """Return these ports, each with a packet for each device and IP version of the underlay. Blocks."""
+    ways: list[tuple[str | None, int]] = [(None, 4)]
     with suppress(OSError):
-        address = underlay_address(config.underlay_address, config.store)
-        device, version = device_with_address(address), version_of(address)
-    return {each: [Packet(each.protocol, each.port, device, version=version)] for each in ports}
+        first = underlay_address(config.underlay_address, config.store)
+        more = own_addresses.announced(
+            first, config.advertised_addresses, discovers=not config.underlay_address
+        )
+        own = () if config.encryption is Encryption.OFF else filter(device_with_address, more)
+        ways = list(dict.fromkeys((device_with_address(each), version_of(each)) for each in (first, *own)))
+    return {
+        each: [Packet(each.protocol, each.port, by, version=version) for by, version in ways]
+        for each in ports
+    }
 
 
 def _plain(config: Config, living: Collection[LiveHost]) -> list[Opening]:

@@ -53,7 +53,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
     """The settings that all hosts share. `authorities`: CA certificates in PEM; the first one signs.
 
-    `mesh_port`, `mesh_network`: the agents' options; None leaves them to each host's own configuration.
+    `mesh_port`, `mesh_network`, `path_mtu_bytes`: the agents' options; None leaves them to each host.
     """
 
     kind: ClassVar[str] = "settings of the cluster"
@@ -62,6 +62,7 @@ class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
     authorities: tuple[str, ...]
     mesh_port: int | None = None
     mesh_network: str | None = None
+    path_mtu_bytes: int | None = None
 
 
 class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -20,6 +20,8 @@ NEW_NETWORK = "198.19.0.0/18"
 The option's default is in 100.64.0.0/10, which Tailscale's firewall drops. Private ranges belong to clouds,
 VPNs and Docker's pools, and proxies with fake addresses begin at 198.18.0.0.
 """
+MOST_ADDRESSES = 8
+"""The addresses of one host, which all others may try."""
 INTERNET_MTU_BYTES = 1500
 QUESTIONS_PORT = 51821
 """The UDP port inside the mesh at which agents answer each other."""

@@ -93,7 +93,13 @@ def stable_addresses() -> list[tuple[str, str]]:
     found = []
     for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETADDR, DUMP, _ADDRESS.pack(0, 0, 0, 0, 0)):
         family, _, flags, scope, index = _ADDRESS.unpack_from(body)
-        if kind == _RTM_NEWADDR and family in _IP and not scope and not flags & _UNSTABLE and index != _LOOPBACK:
+        if (
+            kind == _RTM_NEWADDR
+            and family in _IP
+            and not scope
+            and not flags & _UNSTABLE
+            and index != _LOOPBACK
+        ):
             with suppress(OSError):  # The device has just gone.
                 found.append((socket.if_indextoname(index), str(ipaddress.ip_address(own_address(body)))))
     return found

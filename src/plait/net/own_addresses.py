@@ -5,13 +5,18 @@ route or the operator names their address. All calls read the kernel's tables, a
 """
 
 from collections.abc import Collection, Sequence
+from ipaddress import ip_address
 
 from plait.model.domains import is_public
+from plait.model.mesh import MOST_ADDRESSES
 from plait.net import links, netlink
 from plait.net.source_address import ANY_HOST, source_towards
 
-MOST = 8
-"""The addresses of one host, which all others may try."""
+
+def announced(first: str, advertised: Sequence[str], *, discovers: bool) -> list[str]:
+    """Return a host's addresses. It `discovers` more, unless it has an advertised one. Raises OSError."""
+    more = discover() if discovers and not any(map(netlink.device_with_address, advertised)) else []
+    return list(dict.fromkeys(str(ip_address(each)) for each in (*advertised, first, *more)))[:MOST_ADDRESSES]
 
 
 def discover() -> list[str]:

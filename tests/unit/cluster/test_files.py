@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from plait import input_file
 from plait.agent.options import config
 from plait.cluster import etcd, options
+from plait.cluster.addresses import Addresses
 from plait.cluster.certificates import Identity
 from plait.cluster.files import Files, Paths, write
 
@@ -126,8 +127,8 @@ def test_a_removed_pair_leaves_no_former_key(tmp_path, write_old) -> None:
 def test_a_taken_over_etcd_keeps_its_name_and_its_data(tmp_path) -> None:
     def names(*, keeps_data: bool) -> set[str]:
         text = etcd.settings(
-            Files(tmp_path), "m1", "192.0.2.1", members={"m1": "https://192.0.2.1:2380"}, is_first=True,
-            keeps_data=keeps_data,
+            Files(tmp_path), "m1", Addresses.only("192.0.2.1"), members={"m1": ["https://192.0.2.1:2380"]},
+            is_first=True, keeps_data=keeps_data,
         )  # fmt: skip
         return {line.partition("=")[0] for line in text.splitlines() if not line.startswith("#")}
 

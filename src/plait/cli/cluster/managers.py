@@ -73,7 +73,7 @@ def token(
     lasts_s: float,
     uses: int | None,
     withdraw: bool,
-    address: str | None,
+    address: tuple[str, ...],
 ) -> None:
     """Create a join token, and print the command that joins other hosts. Run this on a manager."""
     from plait.cluster import admission, etcd, local_faults
@@ -90,16 +90,26 @@ def token(
         count = run(work())
         session.printer.answer({"withdrawn": count}, [f"{count} tokens withdrawn"])
         return
-    own = own_address(address or local_faults.etcd_address(files.folder), session.store_url)
-    invite(session, own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
+    own = (
+        local_faults.etcd_addresses(files.folder) or own_address(files, address, session.store_url).advertised
+    )
+    if unknown := [each for each in address if each not in own]:
+        say(
+            f"Hosts must also reach the store at {', '.join(own)}, until you run "
+            f"'plait cluster set-address {unknown[0]}'."
+        )
+    invite(session, address or own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
 
 
-def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, for_managers: bool) -> None:
+def invite(
+    session: Session, addresses: tuple[str, ...], *, lasts_s: float, uses: int | None, for_managers: bool
+) -> None:
     """Print the command that joins other hosts, and the ports that firewalls must allow."""
     from plait.cluster import admission, certificates, etcd
     from plait.cluster.files import Files
     from plait.cluster.join_protocol import JOIN_PORT
     from plait.cluster.tokens import Token
+    from plait.model.domains import is_public
 
     files = Files()
 
@@ -110,11 +120,17 @@ def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, 
             )
 
     authority = certificates.fingerprint(files.authorities.read_bytes())
-    token = str(Token(authority, run(work()), address, JOIN_PORT))
-    invitation = {"token": token, "address": address, "port": JOIN_PORT}
+    token = str(Token(authority, run(work()), addresses[0], JOIN_PORT, addresses[1:]))
+    invitation = {"token": token, "address": addresses[0], "addresses": list(addresses), "port": JOIN_PORT}
     session.printer.answer(invitation, [f"plait cluster join {token}"], of="token")
     if session.is_for_people:
         say("\nRun this on each other host.")
+        ipv4 = [each for each in addresses if ":" not in each]
+        if not any(map(is_public, ipv4 or addresses)):
+            say(
+                f"The token's address {(ipv4 or addresses)[0]} is private. For hosts in other networks, "
+                "first name this host's public address: 'plait cluster set-address IP'."
+            )
         firewall.say_ports({})
 
 
@@ -123,7 +139,9 @@ def invite(session: Session, address: str, *, lasts_s: float, uses: int | None, 
 @address_option
 @firewall.no_firewall
 @dry_run_option
-def promote(session: Session, token: str, address: str | None, leaves_firewall: bool, is_dry: bool) -> None:
+def promote(
+    session: Session, token: str, address: tuple[str, ...], leaves_firewall: bool, is_dry: bool
+) -> None:
     """Promote this member to a manager, with a TOKEN from 'plait cluster token --manager'.
 
     Run one, three or five managers. With two, the failure of either one stops all changes.

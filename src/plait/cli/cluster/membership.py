@@ -19,6 +19,7 @@ from plait.cli.cluster.steps import (
     name_option,
     options_with,
     own_address,
+    read_addresses,
     refusals,
     run,
     running,
@@ -26,8 +27,7 @@ from plait.cli.cluster.steps import (
 )
 from plait.cli.commands import local_command
 from plait.cli.session import Session
-from plait.model import checks
-from plait.model.mesh import NEW_NETWORK
+from plait.model.mesh import INTERNET_MTU_BYTES, NEW_NETWORK
 from plait.operations.cluster.membership import encrypt, members
 from plait.operations.results import named
 
@@ -58,15 +58,22 @@ _no_docker = click.option(
     help="The prefix of the hosts' WireGuard addresses, which must not be used elsewhere [default: "
     f"{NEW_NETWORK}].",
 )
+@click.option(
+    "--path-mtu",
+    type=click.IntRange(1280, 65535),
+    metavar="BYTES",
+    help=f"With encryption, the largest packet between all hosts [default: {INTERNET_MTU_BYTES}].",
+)
 @_no_docker
 @firewall.no_firewall
 @dry_run_option
 def init(
     session: Session,
     name: str | None,
-    address: str | None,
+    address: tuple[str, ...],
     encryption: str | None,
     mesh_network: str | None,
+    path_mtu: int | None,
     leaves_docker: bool,
     leaves_firewall: bool,
     is_dry: bool,
@@ -86,21 +93,30 @@ def init(
     if files.is_member and not files.is_manager:
         raise click.ClickException("this host is a member of a cluster: run 'plait cluster leave' first")
     check_machine()
-    own = manager_address(files, address, session.store_url)
+    own = manager_address(files, address, session.store_url, OFF)
     before = options.read(files)
     if name and name != before.get("host", name):
         raise click.ClickException(f"this host is the manager {before['host']!r}: leave out --name {name}")
-    takes_over = not files.is_member and has_store(session.store_url, own)
-    if encryption == WIREGUARD and ((takes_over and ":" not in own) or before.get("encryption") == MIGRATE):
+    takes_over = not files.is_member and has_store(session.store_url, own.local)
+    if encryption == WIREGUARD and (
+        (takes_over and ":" not in own.local) or before.get("encryption") == MIGRATE
+    ):
         encryption = MIGRATE  # Hosts that have not joined yet still need plain tunnels.
+    encryption = encryption or str(
+        before.get("encryption") or (OFF if takes_over else options.NEW_ENCRYPTION)
+    )
+    mesh = mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over)
+    if path_mtu not in (None, before.get("path_mtu_bytes")) and mesh.network is None:
+        raise click.ClickException(
+            f"this cluster exists already: write path_mtu_bytes = {path_mtu} into each host's plait.toml"
+        )
     founder = Founder(
         files,
         host=name or str(before.get("host") or hostname()),
-        address=own,
-        encryption=encryption
-        or str(before.get("encryption") or (OFF if takes_over else options.NEW_ENCRYPTION)),
+        own=manager_address(files, address, session.store_url, encryption),
+        encryption=encryption,
         takes_over=takes_over,
-        mesh=mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over),
+        mesh=mesh._replace(path_mtu_bytes=path_mtu or INTERNET_MTU_BYTES) if mesh.network else mesh,
     )
     mesh_options.refuse_overlap(
         founder.host, founder.encryption, founder.mesh, "choose another with --mesh-network"
@@ -114,7 +130,7 @@ def init(
     if is_dry:
         firewall.say_ports(own_options)
     else:
-        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, founder.own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
 
 
 @local_command('plait cluster join "$TOKEN"')
@@ -128,7 +144,7 @@ def join(
     session: Session,
     token: str,
     name: str | None,
-    address: str | None,
+    address: tuple[str, ...],
     leaves_docker: bool,
     leaves_firewall: bool,
     is_dry: bool,
@@ -140,6 +156,7 @@ def join(
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import (
+        addresses,
         docker,
         join_protocol,
         joining,
@@ -154,7 +171,6 @@ def join(
     from plait.cluster.managing import NewManager, is_promotion_due
     from plait.cluster.standby import Copies
 
-    address = address and str(checks.ip(address))
     files, host, read = Files(), name or hostname(), tokens.parse(token)
     if files.is_manager and not files.is_member:
         raise click.ClickException(
@@ -162,6 +178,7 @@ def join(
         )
     check_machine()
     with running(files, "join", is_dry=is_dry):
+        read = run(joining.locate(read))
         if is_clone := files.is_member and local_faults.clone_fault(files.folder):
             if host == member_name(files):
                 raise click.ClickException(f"this machine is a clone of host {host!r}: choose a new --name")
@@ -176,18 +193,19 @@ def join(
                 may_manage = run(is_promotion_due(files, read.secret))
             carry_out([starting.start_agent()], is_dry=is_dry)
         else:
+            carry_out([starting.check_switch()], is_dry=is_dry)
             say(f"{'would ' if is_dry else ''}ask {read.address} to admit host {host!r}")
             if is_dry:
                 return
             admitted = run(joining.join(files, read, host))
             may_manage = admitted.may_manage
-            mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network)
+            mesh = options.MeshOptions(admitted.mesh_port, admitted.mesh_network, admitted.path_mtu_bytes)
             mesh_options.refuse_overlap(
                 host, admitted.encryption, mesh, "remove that route, then run this again"
             )
-            carry_out(
-                starting.as_member(files, host, admitted.managers, admitted.encryption, address, mesh=mesh)
-            )
+            store = run(joining.find_store(files, read, admitted))
+            at = addresses.as_options(address, sets_underlay=True)
+            carry_out(starting.as_member(files, host, store, admitted.encryption, at, mesh=mesh))
         if not leaves_docker:
             carry_out(docker.setup_steps(say), is_dry=is_dry)
         is_manager = may_manage or files.is_manager
@@ -208,32 +226,30 @@ def _forget_original(files: "Files") -> "Step":
 
 
 @local_command("plait cluster set-address 192.0.2.7", name="set-address")
-@click.argument("address", required=False)
+@click.argument("address", nargs=-1, callback=read_addresses)
 @dry_run_option
-def set_address(session: Session, address: str | None, is_dry: bool) -> None:
-    """Move this member to another ADDRESS of its host [default: the one that it has now].
+def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> None:
+    """Set each ADDRESS at which other hosts reach this member [default: those that it has now].
 
-    Run this after the address has changed on a manager, or on a host that joined with --address.
+    Run this after an address has changed on a manager, or on a host that joined with --address.
     """
     from plait.cluster import local_faults, options
     from plait.cluster.address_change import NewAddress
     from plait.cluster.files import Files
-    from plait.net.netlink import device_with_address
 
     files = Files()
     if not files.is_member:
         raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
     check_machine()
     former = local_faults.etcd_address(files.folder)
-    kept = former if former and device_with_address(former) else None
-    own, name = own_address(address or kept, session.store_url), member_name(files)
+    own, name = own_address(files, address, session.store_url), member_name(files)
     with running(files, "set-address", is_dry=is_dry):
-        carry_out(NewAddress(files, name, own, is_named=address is not None).steps(), is_dry=is_dry)
+        carry_out(NewAddress(files, name, own, is_named=bool(address)).steps(), is_dry=is_dry)
     if former is None or is_dry or len(options.managers(files)) > 1:
         session.send(named({"name": name}))
     else:
         # The other hosts know no manager that could give them the new address.
-        invite(session, own, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
 
 
 @local_command("plait cluster leave")

@@ -34,7 +34,7 @@ def recover(
     file: Path | None,
     force: bool,
     name: str | None,
-    address: str | None,
+    address: tuple[str, ...],
     leaves_firewall: bool,
     is_dry: bool,
 ) -> None:
@@ -43,11 +43,10 @@ def recover(
     Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
     answer are deleted with their containers' ports, and can join again.
     """
-    from plait.cluster import docker, local_faults, options, recovering, recovery_plan, renewal, services
+    from plait.cluster import docker, options, recovering, recovery_plan, renewal, services
     from plait.cluster.admission import check_name
     from plait.cluster.files import Files
     from plait.cluster.standby import Copies
-    from plait.net.netlink import device_with_address
 
     steps.check_machine()
     files, copies = Files(), Copies(steps.options_with({}).state_dir)
@@ -64,14 +63,12 @@ def recover(
             say("resume the unfinished recovery with its options; --force begins another")
         else:
             copy = recovery_plan.choose_copy(files, copies, file)
-            former = local_faults.etcd_address(files.folder) or chosen.get("underlay_address")
-            kept = former if former and device_with_address(former) else None
-            own = steps.own_address(address or kept, session.store_url)
+            own = steps.own_address(
+                files, address, session.store_url, recovery_plan.settings_of(copy).encryption
+            )
             say("check that the managers are lost")
             plan = run(
-                recovery_plan.decide(
-                    files, copy, host=host, address=own, is_forced=force, is_own_copy=not file
-                )
+                recovery_plan.decide(files, copy, host=host, own=own, is_forced=force, is_own_copy=not file)
             )
         _describe(plan)
         carry_out(recovering.Recoverer(files, plan).steps(), is_dry=is_dry)
@@ -85,7 +82,7 @@ def recover(
             copies.set_aside(copies.newer)
         if not plan.has_new_ca and not force:
             say("Hosts that know this manager follow by themselves. The others need this command:")
-        invite(session, plan.address, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, plan.own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
     files.recovery_plan.unlink()
 
 

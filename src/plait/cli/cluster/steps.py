@@ -7,7 +7,7 @@ import errno
 import os
 import socket
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -15,10 +15,11 @@ import click
 
 from plait.cli.output import remark
 from plait.cli.session import Session
-from plait.model import checks
+from plait.model.mesh import MOST_ADDRESSES, host_address
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
+    from plait.cluster.addresses import Addresses
     from plait.cluster.files import Files
     from plait.cluster.steps import Step
 
@@ -34,10 +35,20 @@ name_option = click.option(
 )
 
 
+def read_addresses(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    found = tuple(dict.fromkeys(map(host_address, filter(None, values))))
+    if len(found) >= MOST_ADDRESSES:
+        raise click.BadParameter(f"{len(found)} addresses are too many: name at most {MOST_ADDRESSES - 1}")
+    return found
+
+
 address_option = click.option(
     "--address",
     metavar="IP",
-    help="The address at which other hosts reach this one [default: that of the default route].",
+    multiple=True,
+    callback=read_addresses,
+    help="An address at which other hosts reach this one, such as the public one of its NAT; repeatable "
+    "[default: those of its NICs].",
 )
 
 
@@ -135,26 +146,29 @@ def hostname() -> str:
     return socket.gethostname().partition(".")[0]
 
 
-def own_address(address: str | None, store: str) -> str:
+def own_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
+    """Return this host's addresses; by default with those that were named before, and its encryption."""
     from plait.agent.switch.underlay import underlay_address
+    from plait.cluster import addresses, options
 
-    try:
-        return str(checks.ip(address)) if address else underlay_address(None, store)
-    except OSError:
+    source, is_encrypted = None, (encryption or options.read(files).get("encryption")) == "wireguard"
+    with suppress(OSError):
+        source = underlay_address(None, store)
+    with refusals():
+        return addresses.choose(
+            files, named or addresses.named_before(files), source, is_encrypted=is_encrypted
+        )
+
+
+def manager_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
+    """Return the addresses for this host's etcd. Only `set-address` changes those of a manager."""
+    from plait.cluster import addresses, options
+
+    present = addresses.of_etcd(files)
+    if present is None or set(present.advertised).isdisjoint(options.managers(files)):
+        return own_address(files, named, store, encryption)
+    if not set(named) <= set(present.advertised):
         raise click.ClickException(
-            "this host has no route to other hosts: give its address with --address"
-        ) from None
-
-
-def manager_address(files: "Files", address: str | None, store: str) -> str:
-    """Return the address for this host's etcd. Only `set-address` changes a manager's address."""
-    from plait.cluster import local_faults, options
-
-    present = local_faults.etcd_address(files.folder)
-    if present is None or present not in options.managers(files):
-        return own_address(address, store)
-    if (own := own_address(address or present, store)) != present:
-        raise click.ClickException(
-            f"this host is a manager at {present}: run 'plait cluster set-address {own}'"
+            f"this host is a manager at {present}: run 'plait cluster set-address {' '.join(named)}'"
         )
     return present

@@ -23,6 +23,7 @@ from plait.features.devices.namespace import UNUSABLE
 from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
 from plait.features.devices.view import DEVICE_KEY, Desired, ServesDevices, desired
+from plait.model.domains import is_public
 from plait.model.entities import Port
 from plait.model.faults import FaultKind
 from plait.model.view.records import Change, Key
@@ -147,7 +148,12 @@ class DeviceServer(Part):
         times = {key: peer.shook_hands_at for key, peer in state.peers.items()}
         is_due = time.monotonic() >= self._survey_at
         if is_due:
-            own = self._options.device_endpoint or next(iter(public_addresses()), self._underlay_address)
+            known = (
+                *filter(is_public, config.advertised_addresses),
+                *public_addresses(),
+                self._underlay_address,
+            )
+            own = self._options.device_endpoint or known[0]
             self._endpoint, self._survey_at = with_port(own, port), time.monotonic() + SURVEY_S
         # The verdict on a firewall is an estimate, which a recent handshake disproves.
         if time.time() - max(times.values(), default=0) < SESSION_S:

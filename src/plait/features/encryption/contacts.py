@@ -11,10 +11,10 @@ import asyncio
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Collection, Set
+from collections.abc import Callable, Set
 from contextlib import suppress
-from pathlib import Path
 from math import inf
+from pathlib import Path
 from time import monotonic, time
 from typing import TYPE_CHECKING
 
@@ -25,11 +25,11 @@ from plait.features.encryption.paths import address_of
 from plait.features.encryption.peers import KEEPALIVE_S, PeerLiveness, others
 from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import MEET, RELAY, WHERE
-from plait.net.source_address import source_towards
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
 from plait.net.process_id import ProcessId
+from plait.net.source_address import source_towards
 from plait.net.wireguard import DeviceState, Peer
 from plait.own_modules import environment
 from plait.retry import Retry
@@ -63,7 +63,11 @@ class Contacts:
         self._probes = probes
         self._probed_at: dict[str, float] = {}
         self._on_change = on_change
-        mesh.questions.answers |= {WHERE: self._answer_where, RELAY: self._answer_relay, MEET: self._answer_meet}
+        mesh.questions.answers |= {
+            WHERE: self._answer_where,
+            RELAY: self._answer_relay,
+            MEET: self._answer_meet,
+        }
         self.silent: Set[str] = set()
         """The names of the hosts that don't answer."""
         self._starting_relay = asyncio.Lock()
@@ -96,7 +100,11 @@ class Contacts:
                 continue
             guide = asked[skipped % len(asked)]
             seen = await self._mesh.questions.ask(guide.address, WHERE) or ""
-            if _is_endpoint(seen) and paths.tells_of_nat(here, guide, seen) and not self._relay_at(seen, here):
+            if (
+                _is_endpoint(seen)
+                and paths.tells_of_nat(here, guide, seen)
+                and not self._relay_at(seen, here)
+            ):
                 retry.succeeded()
                 self._mesh.see_at(seen)
                 await asyncio.sleep(HIDDEN_AGAIN_S if self._mesh.here.is_hidden else OPEN_AGAIN_S)
@@ -127,7 +135,9 @@ class Contacts:
     async def _answer_meet(self, sender: str, rest: str) -> str | None:
         (address, _, port), members = rest.partition(" "), self._mesh.members
         there = next((each for each in members if each.address == address), None)
-        if there is None or all(each.address != sender for each in paths.relays(self._mesh.here, there, members)):
+        if there is None or all(
+            each.address != sender for each in paths.relays(self._mesh.here, there, members)
+        ):
             return None
         if (at := await self._relay_endpoint(sender, port)) not in (None, await self._endpoint_of(address)):
             await self._move(there, at, is_relayed=True)
@@ -210,7 +220,9 @@ class Contacts:
         better = {
             key: candidates
             for key, peer in found.peers.items()
-            if peer.endpoint and self._liveness.spoken_since(key) and not self._liveness.silent_since(key, now)
+            if peer.endpoint
+            and self._liveness.spoken_since(key)
+            and not self._liveness.silent_since(key, now)
             if (candidates := paths.better(peer.endpoint, self._mesh.endpoints(key)))
         }
         self._probed_at = {key: self._probed_at.get(key, -inf) for key in better}
@@ -237,7 +249,7 @@ class Contacts:
                     since=int(silent_since or since or 0),
                     answers=silent_since is None,
                     relay=self._relay_at(at, member),
- address=address_of(at) if silent_since is None else "",
+                    address=address_of(at) if silent_since is None else "",
                 )
             )
         return contacts

@@ -29,8 +29,8 @@ from plait.intent.cluster.mesh import join_mesh, leave_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_MTU_BYTES, LiveHost
-from plait.net import own_addresses
 from plait.model.mesh import IN_FRAGMENTS, Encryption, MeshHost, endpoint_text
+from plait.net import own_addresses
 from plait.net.appctl import AppctlError
 from plait.net.files import read_secret, write_secret
 from plait.net.host_services import digest_of
@@ -119,7 +119,7 @@ class MeshSettings:
 
     `digest`: see `host_services.digest_of`. `migrates`: the cluster had plain tunnels. Its running
     endpoints can't follow a lower MTU, so the MTU stays, and WireGuard's largest packets travel in fragments.
-    `advertised`, `path_mtu_bytes`: the options. `discovers`: the addresses of all NICs count, too.
+    `advertised`, `path_mtu_bytes`: the options. `discovers`: see `own_addresses.announced`.
     """
 
     state_dir: Path
@@ -134,9 +134,8 @@ class MeshSettings:
 
     def endpoints(self) -> tuple[str, ...]:
         """Return this host's present endpoints. Blocks; raises OSError."""
-        found = (*self.advertised, self.outside, *(own_addresses.discover() if self.discovers else ()))
-        outside = (each for each in map(ip_address, found) if each not in self.network or str(each) == self.outside)
-        return tuple(dict.fromkeys(endpoint_text(str(each), self.port) for each in outside))[: own_addresses.MOST]
+        found = own_addresses.announced(self.outside, self.advertised, discovers=self.discovers)
+        return tuple(endpoint_text(each, self.port) for each in found)
 
     @property
     def key_file(self) -> Path:
@@ -210,7 +209,9 @@ async def choose_vtep(config: Config, store: Store, plain: Vtep) -> Vtep:
         port=config.mesh_port,
         network=config.mesh,
         migrates=config.encryption is Encryption.MIGRATE,
- advertised=config.advertised_addresses, discovers=config.underlay_address is None, path_mtu_bytes=config.path_mtu_bytes,
+        advertised=config.advertised_addresses,
+        discovers=config.underlay_address is None,
+        path_mtu_bytes=config.path_mtu_bytes,
         digest=digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host),
     )
     if config.encryption is not Encryption.OFF:

@@ -40,15 +40,15 @@ from plait.features.encryption.membership import (
     remember,
     with_successor,
 )
-from plait.features.encryption.peers import difference, others, peers
 from plait.features.encryption.paths import address_of, endpoints
+from plait.features.encryption.peers import difference, others, peers
 from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import Questions
 from plait.features.encryption.rotation import Detours, InstalledMesh, Rotation
 from plait.intent.cluster.mesh import join_mesh
 from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
-from plait.model.domains import is_public, with_public_addresses
+from plait.model.domains import with_public_addresses
 from plait.model.entities import LiveHost
 from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.net import links, netlink, nftables, own_addresses, wireguard
@@ -114,7 +114,12 @@ class Mesh(Part):
         self._device_key = ""
         self._is_unsaved = self._lacks_policy = False
         self.questions = Questions()
-        self.contacts = Contacts(self, Relays(self._settings.state_dir), Probes(self.questions, self._settings.port), driver.presence.report_contacts)
+        self.contacts = Contacts(
+            self,
+            Relays(self._settings.state_dir),
+            Probes(self.questions, self._settings.port),
+            driver.presence.report_contacts,
+        )
         self.detours = Detours(self.questions, self._arranging)
         self._rotation = Rotation(self, engine, self._refusals)
         self.mtu_bytes = 0
@@ -255,7 +260,9 @@ class Mesh(Part):
 
     def _worth_trying(self, addresses: tuple[str, ...]) -> list[str]:
         if addresses not in self._usable:
-            self._usable[addresses] = own_addresses.worth_trying(addresses, [*map(address_of, self._here.endpoints)])
+            self._usable[addresses] = own_addresses.worth_trying(
+                addresses, [*map(address_of, self._here.endpoints)]
+            )
         return self._usable[addresses]
 
     def _find_mtu(self, members: Collection[MeshHost]) -> int:
@@ -264,7 +271,9 @@ class Mesh(Part):
         own = (netlink.device_with_address(address_of(each)) for each in self._here.endpoints)
         self._outer_devices = set(filter(None, own)) if device else set()
         found = [] if device is None else [netlink.device_mtu_bytes(device)]
-        addresses = {address_of(at) for each in members for at in endpoints(self._here, each, self._worth_trying)}
+        addresses = {
+            address_of(at) for each in members for at in endpoints(self._here, each, self._worth_trying)
+        }
         for address in addresses:
             with suppress(OSError):  # There is no route for the moment.
                 found.append(netlink.route_mtu_bytes(address))
@@ -289,7 +298,9 @@ class Mesh(Part):
         found = difference(self._on_device, wanted, self._existing)
         if not self._existing.isdisjoint(found.changes) and (state := await self.state()) is not None:
             since = time() - SESSION_S
-            working = {(key, each.endpoint) for key, each in state.peers.items() if each.shook_hands_at > since}
+            working = {
+                (key, each.endpoint) for key, each in state.peers.items() if each.shook_hands_at > since
+            }
             found = difference(self._on_device, wanted, self._existing, working)
         if found.changes:
             work = partial(wireguard.set_peers, path.device, found.changes, anew=found.anew)

@@ -1,7 +1,7 @@
 """The possible paths between two hosts of the mesh, from their records. No sockets, no clock.
 
 A pair begins at the endpoint that most likely works, and moves to a better one once a probe has passed:
-private before public before a relay. `Usable` keeps those of a host's addresses that this host's routes allow.
+private before public before a relay. `Usable` keeps those of a host's addresses that the routes allow.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -40,7 +40,11 @@ def relays(here: MeshHost, there: MeshHost, members: Iterable[MeshHost]) -> list
     """Return the hosts that may relay for a pair; none if one of the two can always dial the other."""
     ends = [_versions(each.endpoints) for each in (here, there)]
     is_on_lan = not (here.is_hidden or there.is_hidden or _public(here) or _public(there))
-    if (is_on_lan and ends[0] & ends[1]) or _versions(_public(here)) & ends[1] or _versions(_public(there)) & ends[0]:
+    if (
+        (is_on_lan and ends[0] & ends[1])
+        or _versions(_public(here)) & ends[1]
+        or _versions(_public(there)) & ends[0]
+    ):
         return []
     able = [each for each in members if not each.is_hidden and each.name != there.name]
     able = [each for each in able if all(_versions(each.endpoints) & end for end in ends)]
@@ -51,7 +55,9 @@ def guides(here: MeshHost, members: Iterable[MeshHost]) -> list[MeshHost]:
     """Return the hosts that can tell whether `here` is behind a NAT: those elsewhere that are behind none."""
     version = min(_versions(here.endpoints), default=0)
     able = (each for each in members if not each.is_hidden and version in _versions(each.endpoints))
-    return _ordered([one for one in able if not all(_is_near(at, here, 24) for at in one.endpoints)], here.name)
+    return _ordered(
+        [one for one in able if not all(_is_near(at, here, 24) for at in one.endpoints)], here.name
+    )
 
 
 def tells_of_nat(here: MeshHost, guide: MeshHost, seen: str) -> bool:

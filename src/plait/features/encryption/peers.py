@@ -84,7 +84,10 @@ def peers(here: MeshHost, members: Iterable[MeshHost], usable: Usable = tuple) -
 
 
 def difference(
-    before: Mapping[str, DesiredPeer], after: Mapping[str, DesiredPeer], existing: Iterable[str], working: Container[tuple[str, str]] = ()
+    before: Mapping[str, DesiredPeer],
+    after: Mapping[str, DesiredPeer],
+    existing: Iterable[str],
+    working: Container[tuple[str, str | None]] = (),
 ) -> PeerDelta:
     """Return what turns the device's peers, `existing`, from those of `before` into those of `after`.
 

@@ -87,7 +87,9 @@ def _raw_socket(family: socket.AddressFamily, nonce: bytes) -> socket.socket:
     )
     program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in steps))
     raw = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_UDP)
-    raw.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(steps), ctypes.addressof(program)))
+    raw.setsockopt(
+        socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(steps), ctypes.addressof(program))
+    )
     if family == socket.AF_INET6:
         raw.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_CHECKSUM, _CHECKSUM_AT)
     return raw

@@ -75,6 +75,7 @@ class PairRow(TypedDict):
     relay: str | None
     since: str | None
     slow: str | None
+    addresses: list[str]
 
 
 class ChainStatus(TypedDict):
@@ -304,7 +305,8 @@ def _pairs(seen: Overview) -> Iterator[str]:
     shown = [pair for pair in answering if pair.relay or len(seen.pairs) <= PAIRS_SHOWN]
     for pair in shown:
         slow = f"; slow: {pair.slow}" if pair.slow else ""
-        yield f"{' and '.join(pair.hosts)}: {pair.way}{since_text(pair.since)}{slow}"
+        at = f", at {' and '.join(pair.addresses)}" if pair.addresses and not pair.relay else ""
+        yield f"{' and '.join(pair.hosts)}: {pair.way}{since_text(pair.since)}{at}{slow}"
     if others := len(answering) - len(shown):
         causes = [pair.slow for pair in seen.pairs if pair.slow and pair.answers and not pair.relay]
         slow = f"; {len(causes)} of them slow, such as: {causes[0]}" if causes else ""
@@ -318,6 +320,7 @@ def _pair_row(pair: PairOfHosts) -> PairRow:
         "relay": pair.relay or None,
         "since": utc_text(pair.since),
         "slow": pair.slow or None,
+        "addresses": list(pair.addresses),
     }
 
 

@@ -94,18 +94,18 @@ class EtcdAdmin:
                 )
                 await self._client.ask(ALARM, ended)
 
-    async def add_learner(self, peer_url: str) -> list[Member]:
+    async def add_learner(self, *peer_urls: str) -> list[Member]:
         """Announce a member that takes part in no vote until `promote`; returns all."""
-        question = pb.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
+        question = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=True)
         return _members((await self._client.ask_once(_ADD, question)).members)
 
     async def promote(self, member: int) -> None:
         """Let a learner vote. Raises StoreError until it has caught up with the leader."""
         await self._client.ask_once(_PROMOTE, pb.MemberPromoteRequest(ID=member))
 
-    async def move(self, member: int, peer_url: str) -> None:
-        """Set the address at which the other members reach one."""
-        await self._client.ask(_UPDATE, pb.MemberUpdateRequest(ID=member, peerURLs=[peer_url]))
+    async def move(self, member: int, *peer_urls: str) -> None:
+        """Set the addresses at which the other members reach one."""
+        await self._client.ask(_UPDATE, pb.MemberUpdateRequest(ID=member, peerURLs=peer_urls))
 
     async def remove(self, member: int) -> None:
         await self._client.ask_once(_REMOVE, pb.MemberRemoveRequest(ID=member))
