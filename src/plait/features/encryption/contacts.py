@@ -135,9 +135,7 @@ class Contacts:
     async def _answer_meet(self, sender: str, rest: str) -> str | None:
         (address, _, port), members = rest.partition(" "), self._mesh.members
         there = next((each for each in members if each.address == address), None)
-        if there is None or all(
-            each.address != sender for each in paths.relays(self._mesh.here, there, members)
-        ):
+        if there is None:
             return None
         if (at := await self._relay_endpoint(sender, port)) not in (None, await self._endpoint_of(address)):
             await self._move(there, at, is_relayed=True)
@@ -176,7 +174,7 @@ class Contacts:
 
     async def _try_next(self, there: MeshHost, present: str | None) -> None:
         direct = self._mesh.endpoints(there.public_key)
-        relays = paths.relays(self._mesh.here, there, self._mesh.members)
+        relays = paths.relays(self._mesh.here, there, self._mesh.members, self._mesh.worth_trying)
         if not relays and (not direct or direct == (present,) or (there.is_hidden and len(direct) == 1)):
             return
         former = direct.index(present) if present in direct else -1

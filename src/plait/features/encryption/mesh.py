@@ -95,7 +95,7 @@ class Mesh(Part):
         self._members = {each.name: each for each in membership.peers}
         self._usable: dict[tuple[str, ...], list[str]] = {}
         self._are_routes_new = False
-        self._on_device = peers(membership.here, membership.peers, self._worth_trying)
+        self._on_device = peers(membership.here, membership.peers, self.worth_trying)
         self._existing: frozenset[str] | None = None
         self._refusals = engine.faults.refusals("mesh")
         self._name_problem = ""
@@ -258,7 +258,8 @@ class Mesh(Part):
         self._carried_bytes = await to_its_end(partial(self._find_mtu, list(self.members)))
         self._are_routes_new |= self._usable != former
 
-    def _worth_trying(self, addresses: tuple[str, ...]) -> list[str]:
+    def worth_trying(self, addresses: tuple[str, ...]) -> list[str]:
+        """Return those of another host's addresses that the routes allowed when they were last read."""
         if addresses not in self._usable:
             self._usable[addresses] = own_addresses.worth_trying(
                 addresses, [*map(address_of, self._here.endpoints)]
@@ -272,7 +273,7 @@ class Mesh(Part):
         self._outer_devices = set(filter(None, own)) if device else set()
         found = [] if device is None else [netlink.device_mtu_bytes(device)]
         addresses = {
-            address_of(at) for each in members for at in endpoints(self._here, each, self._worth_trying)
+            address_of(at) for each in members for at in endpoints(self._here, each, self.worth_trying)
         }
         for address in addresses:
             with suppress(OSError):  # There is no route for the moment.
@@ -290,7 +291,7 @@ class Mesh(Part):
         if is_followed and self._on_device.keys() == self._existing:
             return
         followed = self._here, dict(self._members)
-        wanted = peers(self._here, self.members, self._worth_trying)
+        wanted = peers(self._here, self.members, self.worth_trying)
         if self._device_key != self._here.public_key:
             key = self._settings.key_file.read_text()
             await self._at_device(partial(wireguard.set_device, path.device, key=key))

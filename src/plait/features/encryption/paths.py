@@ -36,17 +36,18 @@ def better(present: str, direct: Sequence[str]) -> list[str]:
     return [] if is_private(present) else list(filter(is_private, direct))
 
 
-def relays(here: MeshHost, there: MeshHost, members: Iterable[MeshHost]) -> list[MeshHost]:
+def relays(
+    here: MeshHost, there: MeshHost, members: Iterable[MeshHost], usable: Usable = tuple
+) -> list[MeshHost]:
     """Return the hosts that may relay for a pair; none if one of the two can always dial the other."""
     ends = [_versions(each.endpoints) for each in (here, there)]
     is_on_lan = not (here.is_hidden or there.is_hidden or _public(here) or _public(there))
-    if (
-        (is_on_lan and ends[0] & ends[1])
-        or _versions(_public(here)) & ends[1]
-        or _versions(_public(there)) & ends[0]
-    ):
+    dials = any(is_on_lan or each in _public(there) for each in endpoints(here, there, usable))
+    if dials or _versions(_public(here)) & ends[1]:
         return []
-    able = [each for each in members if not each.is_hidden and each.name != there.name]
+    able = [
+        each for each in members if not each.is_hidden and each != there and endpoints(here, each, usable)
+    ]
     able = [each for each in able if all(_versions(each.endpoints) & end for end in ends)]
     return _ordered(able, " ".join(sorted((here.name, there.name))))[:RELAYS_TRIED]
 
