@@ -52,7 +52,7 @@ _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
 _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
-_IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_VLAN_ID = 5, 37, 1
+_IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 37, 46, 1
 _IFF_UP, _IFF_NOARP = 0x1, 0x80
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
@@ -259,6 +259,18 @@ def state(device: str) -> LinkState | None:
             return None
         raise
     return found[0]
+
+
+def peer(device: str) -> tuple[int, str, LinkState]:
+    """Return the other end of a veth that leads away: its namespace's id, name and state. Raises OSError."""
+    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    fields = dict(attributes(body[_LINK.size :]))
+    if not fields.keys() >= {_IFLA_LINK, _IFLA_LINK_NETNSID}:
+        raise OSError(errno.ENODEV, f"{device} has no end in another namespace")
+    index, namespace = struct.unpack("=ii", fields[_IFLA_LINK] + fields[_IFLA_LINK_NETNSID])
+    question = _LINK.pack(0, 0, index, 0, 0) + attribute(_IFLA_TARGET_NETNSID, fields[_IFLA_LINK_NETNSID])
+    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, question)
+    return namespace, *_state(body)
 
 
 def states() -> dict[str, LinkState]:

@@ -29,6 +29,7 @@ from plait.flows.zones import SPARE
 from plait.model import fault_kinds
 from plait.model.entities import Network, Port
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
+from plait.net import endpoint_mtu
 from plait.net.isolation import seal
 from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
@@ -377,6 +378,7 @@ class SwitchDatabase(Part):
             gone = sorted(to_check - wanted.keys())
             for id in gone:
                 requested.pop(id, None)
+                self._engine.faults.clear(f"mtu of {id}")
                 self._refused.pop(id, None)
             if gone:
                 await vswitch.unplug(gone)
@@ -401,7 +403,7 @@ class SwitchDatabase(Part):
         requested.update((request.port_id, request) for request in fresh)
         self._unsealed.update(request.device for request in fresh)
         await self._seal()
-        led, failures = await self._lead(vswitch, fresh)
+        led, failures = await self._lead(vswitch, await self._resize(vswitch, fresh))
         failures += await vswitch.plug(led)
         for failure in failures:
             reason = f"device {failure.device}: {failure.reason}"
@@ -415,6 +417,26 @@ class SwitchDatabase(Part):
                 self._refused.pop(request.port_id, None)
         if failed:
             self._engine.notify_watchers({Key("port", id) for id in failed})
+
+    async def _resize(self, vswitch: Vswitch, requests: list[PlugRequest]) -> list[PlugRequest]:
+        """Give running endpoints their MTUs, and return the requests with room for those that stay larger."""
+        running = [each for each in requests if vswitch.device_of(each.port_id)]
+        if not (running and self._access.is_local):
+            return requests
+        owned = vswitch.owned_port_ids()
+        wanted = {each.device: each.mtu_bytes for each in running if each.mtu_bytes and each.port_id in owned}
+        larger = await asyncio.to_thread(endpoint_mtu.follow, wanted)
+        for each in requests:
+            self._engine.faults.clear(source := f"mtu of {each.port_id}")
+            if each.device in larger and (port := self._engine.view.get(Port, each.port_id)):
+                text = (
+                    f"port {port.name!r} keeps its MTU of {larger[each.device]}, but its network now has "
+                    f"{each.mtu_bytes}, so it depends on ICMP errors: unplug the endpoint and plug it in again"
+                )
+                self._engine.faults.set(source, text, is_warning=True)
+        return [
+            dataclasses.replace(each, mtu_bytes=larger.get(each.device, each.mtu_bytes)) for each in requests
+        ]
 
     async def _lead(
         self, vswitch: Vswitch, requests: Sequence[PlugRequest]
