@@ -250,7 +250,9 @@ class Netavark(Part):
         has = {checks.prefix(each.prefix).version for each in subnets}
         for version in (4, 6) if network.ipv6_enabled else (4,):
             if version not in has and (version == 6 or not has):
-                prefix = await propose_prefix(version, frozenset(), self._chance, self._site.links)
+                prefix = await propose_prefix(
+                    version, frozenset(), self._chance, self._site.links, self._site.engine.view
+                )
                 subnets.append(SubnetRequest(prefix, is_chosen=True))
 
         async def keep(provided: ProvisionedNetwork) -> None:

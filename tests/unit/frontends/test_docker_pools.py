@@ -55,6 +55,15 @@ def test_a_prefix_is_chosen_outside_of_what_the_host_reaches(reached: list[Reach
     assert checks.prefix(prefix).subnet_of(checks.prefix(expected))
 
 
+def test_a_range_with_the_address_of_any_host_comes_last() -> None:
+    """Google's default VPC has a subnet of 10.128.0.0/9 in each region, behind the default route."""
+    of_hosts = ["10.128.0.2", "2001:db8::1"]
+    assert choose_prefix(4, set(), [], random.Random(1), of_hosts).startswith("172.")
+    assert (
+        choose_prefix(4, set(), [], random.Random(1), [*of_hosts, "172.31.0.2", "192.168.178.2"])[:3] == "10."
+    )
+
+
 def test_the_last_free_prefix_is_found_and_then_the_refusal_names_the_host_s_ways() -> None:
     reached = [LAN, Reached("172.16.0.0/12", "eth1", is_on_link=True)]
     taken = {f"192.168.{number}.0/24" for number in range(128, 255)}

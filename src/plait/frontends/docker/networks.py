@@ -189,7 +189,9 @@ class DockerNetworks:
             prefix = subnet.prefix
         else:
             used = {*map(prefix_of, taken), *self._proposed}
-            prefix = await propose_prefix(6 if wanted.v6 else 4, used, self._chance, self._site.links)
+            prefix = await propose_prefix(
+                6 if wanted.v6 else 4, used, self._chance, self._site.links, self._site.engine.view
+            )
         if not wanted.pool:
             self._proposed.add(prefix)
         gateway = addresses.default_gateway(checks.prefix(prefix))

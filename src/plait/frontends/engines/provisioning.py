@@ -31,8 +31,9 @@ from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network, Port, Subnet, Transport
+from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import Publication
+from plait.model.view.view import View
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 from plait.store import keys
@@ -323,26 +324,34 @@ async def _has_own_router(intent: Intent, network: Network) -> bool:
 
 
 async def propose_prefix(
-    version: int, taken: AbstractSet[str], chance: random.Random, links: HostLinks
+    version: int, taken: AbstractSet[str], chance: random.Random, links: HostLinks, view: View | None = None
 ) -> str:
     """Return a prefix beside those taken that this host does not reach otherwise. Raises Invalid, OSError."""
-    return choose_prefix(version, taken, await links.reached(), chance)
+    hosts = () if view is None else view.all(LiveHost)
+    of_hosts = [at for each in hosts for at in (each.vtep, *each.addresses)]
+    return choose_prefix(version, taken, await links.reached(), chance, of_hosts)
 
 
 def choose_prefix(
-    version: int, taken: AbstractSet[str], reached: Sequence[Reached], chance: random.Random
+    version: int,
+    taken: AbstractSet[str],
+    reached: Sequence[Reached],
+    chance: random.Random,
+    of_hosts: Sequence[str] = (),
 ) -> str:
     """Return a prefix for a new network that no other network here has; each call proposes another one.
 
     IPv6: a /64 with a random global id (RFC 4193, section 3.2), which is unique. IPv4: a /24 outside of
     all that the host has routes to or, where these cover everything (as a VPN's do), outside of its links.
-    Raises Invalid if there is none.
+    A range with one of the addresses `of_hosts` comes last, because a provider's network may have more
+    subnets there, behind the default route. Raises Invalid if there is none.
     """
     if version == 6:
         return str(ipaddress.IPv6Network((0xFD << 120 | chance.getrandbits(40) << 80, 64)))
+    ranges = sorted(CHOSEN_V4, key=lambda each: any(ipaddress.ip_address(at) in each for at in of_hosts))
     for avoided in (reached, [each for each in reached if each.is_on_link]):
-        used = [*taken, *(each.prefix for each in avoided)]
-        for chosen_from in CHOSEN_V4:
+        used = [*taken, *of_hosts, *(each.prefix for each in avoided)]
+        for chosen_from in ranges:
             if free := _free(chosen_from, used):
                 return str(ipaddress.IPv4Network((chance.choice(free) << _BITS, 32 - _BITS)))
     ways = [f"{each.prefix} by {each.device}" for each in reached if each.is_on_link and "." in each.prefix]
