@@ -20,13 +20,13 @@ from plait.cluster.services import MachineError
 from plait.cluster.steps import Say, Step
 from plait.intent.errors import counted
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
-from plait.net import host_dns
+from plait.net import dockerd, host_dns
 from plait.net.host_uplink.docker_dns import DAEMON_JSON
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
-_PID_FILE = Path("/run/docker.pid")
+NO_SNAP = "Plait does not support Docker's snap: install docker-ce or docker.io instead"
 _TIMEOUT_S = 10
 _BY_HAND = "restart Docker, for example with 'systemctl restart docker'"
 
@@ -133,10 +133,8 @@ def set_up(file: Path = FILE) -> str | None:
     Docker is restarted only for its own `FILE`. Raises MachineError, and then leaves the file unchanged.
     """
     configuration = Configuration(file)
-    if file == FILE and (flag := _conflicting_flag()):
-        raise MachineError(
-            f"dockerd runs with {flag}, so {FILE} can't name its DNS servers: move the option into that file"
-        )
+    if file == FILE and (daemon := dockerd.running()):
+        _refuse_flags(daemon)
     is_new = configuration.add_resolver()
     if configuration.servers() == [*RESOLVERS]:
         return (
@@ -200,7 +198,7 @@ def undo_steps(say: Say) -> list[Step]:
 
 def _restart_if_idle() -> str | None:
     """Restart Docker if it has no running containers and no swarm; otherwise return the operator's task."""
-    if _arguments() is None:
+    if dockerd.running() is None:
         return None  # Docker reads the file when it starts.
     info = _info()
     if info is None or services.missing({"systemd": "systemctl"}) or not services.is_active(_UNIT):
@@ -217,36 +215,27 @@ def _restart_if_idle() -> str | None:
     return None
 
 
-def _arguments() -> list[str] | None:
-    """Return the command line of dockerd; None if it does not run."""
-    try:
-        found = Path(f"/proc/{int(_PID_FILE.read_text())}/cmdline").read_bytes()
-    except (OSError, ValueError):
-        return None
-    return found.decode(errors="replace").split("\0") if b"dockerd" in found else None
-
-
-def _conflicting_flag() -> str | None:
-    """Return the flag that makes dockerd ignore `FILE`, or refuse to start with `dns` in it."""
-    arguments = _arguments() or []
-    flags = {each.partition("=")[0] for each in arguments}
-    if "--config-file" in flags and not any(each.endswith(str(FILE)) for each in arguments):
-        return "--config-file"
-    return "--dns" if "--dns" in flags else None
+def _refuse_flags(daemon: dockerd.Dockerd) -> None:
+    """Raise MachineError if a flag makes dockerd ignore `FILE`, or refuse to start with `dns` in it."""
+    if daemon.is_snap:
+        raise MachineError(NO_SNAP)
+    for flag in ("--config-file", "--dns"):
+        if any(each != str(FILE) for each in daemon.values(flag)):
+            raise MachineError(
+                f"dockerd runs with {flag}, so {FILE} can't name its DNS servers: move the option into that "
+                "file"
+            )
 
 
 def _started_before(file: Path) -> bool:
     """Whether dockerd started before a file was written."""
-    try:
-        return _PID_FILE.stat().st_mtime_ns < file.stat().st_mtime_ns
-    except OSError:
-        return False
+    return (daemon := dockerd.running()) is not None and daemon.started_at < file.stat().st_mtime
 
 
 def own_networks() -> list[str]:
     """Return the names of Docker's networks that have Plait's driver; none if Docker does not run."""
     # A connection to the socket would start a Docker that was stopped.
-    found = None if _arguments() is None else _get("/networks")
+    found = None if dockerd.running() is None else _get("/networks")
     return (
         sorted(each["Name"] for each in found if each["Driver"] == "plait") if isinstance(found, list) else []
     )

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 
 from plait.agent.options.config import Config
-from plait.doctor.checks import agents, cluster, devices, paths, switch, underlay
+from plait.doctor.checks import agents, cluster, devices, paths, programs, switch, underlay
 from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, error_of, gather
 from plait.intent.errors import IntentError
 from plait.model.typos import did_you_mean
@@ -31,6 +31,8 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "managers": cluster.managers,
     "conntrack": switch.conntrack,
     "endpoints": devices.endpoints,
+    "forwarding": programs.forwarding,
+    "docker": programs.docker_dns,
     "records": cluster.records,
     "leftovers": devices.leftovers,
     "status": agents.status,

@@ -21,7 +21,17 @@ from plait.doctor.facts import Finding, error_of, gather_local, warning
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port, Problem
 
-CHECKS = ("kernel", "disk", "switch", "underlay", "membership", "certificates", "conntrack", "endpoints")
+CHECKS = (
+    "kernel",
+    "disk",
+    "switch",
+    "underlay",
+    "membership",
+    "certificates",
+    "conntrack",
+    "endpoints",
+    "docker",
+)
 REST_S = 5.0
 CONFIRM_S = 1.0
 REST_PER_PORT_S = 0.05

@@ -1,0 +1,61 @@
+"""Other programs of this host that Plait has changed: whether the change is in force."""
+
+from asyncio import to_thread
+from contextlib import suppress
+from pathlib import Path
+
+from plait.cluster import docker
+from plait.cluster.files import of_store
+from plait.cluster.services import MachineError
+from plait.doctor.facts import Facts, Results, warning
+from plait.model.host_address import LINK_LOCAL_V4
+from plait.model.host_uplink import version_of
+from plait.net import dockerd, links
+from plait.net.firewall import listing
+from plait.net.firewall.rules import Packet, forward_drops
+from plait.net.host_uplink.docker_dns import record_file
+from plait.net.host_uplink.link import DEVICE
+from plait.net.netlink import device_with_address
+from plait.net.source_address import ANY_HOST, source_towards
+
+_HTTPS = 443
+
+
+async def forwarding(facts: Facts) -> Results:
+    """No firewall refuses all connections that leave by the host uplink."""
+    if not links.exists(DEVICE):
+        yield "no host uplink"
+        return
+    yield f"from {DEVICE}"
+    # firewalld decides by verdict maps, which the estimate can't read.
+    tables = [each for each in await to_thread(listing.read) if each.name != "inet firewalld"]
+    for source in (each for each in map(source_towards, ANY_HOST) if each and "%" not in each):
+        packet = Packet("tcp", _HTTPS, DEVICE, version=version_of(source))
+        for drop in forward_drops(tables, packet, device_with_address(source) or ""):
+            yield warning(
+                f"this host's firewall has '{drop.rule}' ({drop.table.tool}, table {drop.table.name}), "
+                "which keeps endpoints from the outside",
+                f"accept packets from and to {DEVICE} before that rule; a running agent does so outside of "
+                "Docker's chains",
+            )
+
+
+async def docker_dns(facts: Facts) -> Results:
+    """The Docker that runs now gives Plait's resolver to its containers."""
+    config = facts.config
+    is_used = config.docker and of_store(config.store)
+    is_used = is_used and any(each.port_id for each in facts.need_database().on_bridge(config.bridge))
+    if not is_used or (daemon := await to_thread(dockerd.running)) is None:
+        yield "not in use"
+        return
+    file = Path(next(iter(daemon.values("--config-file")), docker.FILE))
+    yield str(file)
+    problem = "Docker's containers can't resolve those of other hosts, because dockerd"
+    with suppress(MachineError, FileNotFoundError):  # Without a readable file, there is no evidence.
+        if LINK_LOCAL_V4 not in (*daemon.values("--dns"), *docker.Configuration(file).servers()):
+            remedy = f"plait docker setup{'' if file == docker.FILE else f' --file {file}'}"
+            yield warning(
+                f"{problem} lacks Plait's resolver in {file}", docker.NO_SNAP if daemon.is_snap else remedy
+            )
+        elif daemon.started_at < record_file(file).stat().st_mtime:
+            yield warning(f"{problem} has started before it got Plait's resolver", "systemctl restart docker")

@@ -1,0 +1,51 @@
+"""The running dockerd of this host, wherever it has its files.
+
+Its socket would not find it: the peer is systemd, and a connection would start a Docker that was stopped.
+"""
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+_PID_FILE = Path("/run/docker.pid")
+_STARTED_FIELD = 19
+"""In /proc/PID/stat, after the command's name: proc(5)."""
+
+
+class Dockerd(NamedTuple):
+    """`started_at` is in seconds since 1970."""
+
+    arguments: list[str]
+    started_at: float
+
+    def values(self, flag: str) -> list[str]:
+        """Return the values of a flag, in either spelling."""
+        words = [part for each in self.arguments for part in each.split("=", 1)]
+        return [value for name, value in pairwise(words) if name == flag]
+
+    @property
+    def is_snap(self) -> bool:
+        return any(each.startswith("/var/snap/") for each in self.values("--config-file"))
+
+
+def running() -> Dockerd | None:
+    """Return the dockerd in this process's namespaces; None if none runs."""
+    for process in _processes():
+        with suppress(OSError):
+            is_here = (process.joinpath(each).samefile(f"/proc/self/{each}") for each in ("ns/net", "ns/pid"))
+            if (process / "comm").read_bytes() == b"dockerd\n" and all(is_here):
+                ticks = int((process / "stat").read_text().rpartition(")")[2].split()[_STARTED_FIELD])
+                age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (ticks + 1) / os.sysconf("SC_CLK_TCK")
+                arguments = (process / "cmdline").read_bytes().decode(errors="replace").split("\0")
+                return Dockerd(arguments, time.time() - age_s)
+    return None
+
+
+def _processes() -> Iterator[Path]:
+    with suppress(OSError, ValueError):
+        yield Path("/proc", str(int(_PID_FILE.read_text())))
+    yield from (each for each in Path("/proc").iterdir() if each.name.isdecimal())
