@@ -7,7 +7,7 @@ import io
 import re
 import subprocess
 import tarfile
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from glob import glob
@@ -89,18 +89,22 @@ def missing_files() -> list[str]:
 
 def load_images(engines: Collection[Engine], folder: Path) -> None:
     """Give all images to the engines. `folder` is for temporary files."""
-    services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
-    archive = folder / "shop-image.tar"
-    for service, recipe in _RECIPES.items():
-        _write_archive(recipe, archive)
-        settings = [f"--change={line}" for line in recipe.settings]
-        # Compose builds an image only if there is none with this name.
-        name = services[service].get("image", f"shop-{service}")
+    for arguments in imports(folder):
         with ThreadPoolExecutor() as pool:
-            list(pool.map(methodcaller("docker", "import", *settings, str(archive), name), engines))
+            list(pool.map(methodcaller("docker", *arguments), engines))
+        Path(arguments[-2]).unlink()
     for engine in engines:
         engine.docker("tag", "shop-api", "shop-worker")
-    archive.unlink()
+
+
+def imports(folder: Path) -> Iterator[list[str]]:
+    """Write each image into `folder`, and yield the arguments of `docker` that import it."""
+    services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
+    for service, recipe in _RECIPES.items():
+        _write_archive(recipe, archive := folder / f"shop-{service}.tar")
+        # Compose builds an image only if there is none with this name.
+        name = services[service].get("image", f"shop-{service}")
+        yield ["import", *(f"--change={line}" for line in recipe.settings), str(archive), name]
 
 
 def _write_archive(recipe: Recipe, archive: Path) -> None:
