@@ -35,16 +35,6 @@ all_trials() {
 
 api_token() { on h1 <<<"plait api token create $1 --role member --lasts 1h"; }
 
-refused() { # $1: host, $2: a command, $3: words of its last line
-    local said
-    if said=$(on "$1" <<<"$2" 2>&1); then
-        say "'$2' was not refused"
-        return 1
-    fi
-    echo "$said"
-    [[ ${said##*$'\n'} == *"$3"* && $said != *Traceback* ]]
-}
-
 interrupted() { # $1: host, $2: a command that is killed at each step that the others name, and then completed
     local step
     for step in "${@:3}"; do

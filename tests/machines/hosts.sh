@@ -73,6 +73,16 @@ eventually() { # $1: host, $2: a command that has to succeed there within a minu
     on "$1" <<<"until $2; do [ \$SECONDS -lt 60 ]; sleep 0.2; done >/dev/null"
 }
 
+refused() { # $1: host, $2: a command, $3: words of its last line
+    local said
+    if said=$(on "$1" <<<"$2" 2>&1); then
+        say "'$2' was not refused"
+        return 1
+    fi
+    echo "$said"
+    [[ ${said##*$'\n'} == *"$3"* && $said != *Traceback* ]]
+}
+
 token() { on h1 <<<"plait cluster token $*" 2>/dev/null | sed 's/.* //'; }
 
 fetches() { # $1: a URL at which a client outside gets the large page whole

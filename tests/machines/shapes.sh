@@ -9,7 +9,7 @@
 
 . tests/machines/containers.sh
 hosts="h1 h2 h3 h4 h5"
-needs+=" docker reference"
+needs+=" docker shop"
 routers="vpc private"
 
 at() { ip netns exec "$run-$1" "${@:2}"; } # $1: a host, a router or `wire`

@@ -93,8 +93,8 @@ remove_wire() {
     for name in dnsmasq far pebble tcpdump; do
         stop_process $name
     done
-    for name in "$wire" "$far"; do
-        [ ! -e "/run/netns/$name" ] || ip netns del "$name"
+    for name in wire far ${routers:-}; do
+        [ ! -e "/run/netns/$run-$name" ] || ip netns del "$run-$name"
     done
 }
 

@@ -431,7 +431,7 @@ class SwitchDatabase(Part):
             if each.device in larger and (port := self._engine.view.get(Port, each.port_id)):
                 text = (
                     f"port {port.name!r} keeps its MTU of {larger[each.device]}, but its network now has "
-                    f"{each.mtu_bytes}, so it depends on ICMP errors: unplug the endpoint and plug it in again"
+                    f"{each.mtu_bytes}, so it depends on ICMP errors: unplug it and plug it in again"
                 )
                 self._engine.faults.set(source, text, is_warning=True)
         return [

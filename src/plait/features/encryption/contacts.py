@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Set
-from contextlib import suppress
+from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from time import monotonic, time
@@ -81,7 +81,8 @@ class Contacts:
 
     async def run(self) -> None:
         """Run for ever."""
-        await until_one_ends(self._look_from_outside(), self._watch())
+        with closing(self._probes):
+            await until_one_ends(self._look_from_outside(), self._watch())
 
     # -- the NAT before this host, if there is one
 

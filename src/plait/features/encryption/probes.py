@@ -14,7 +14,7 @@ import re
 import secrets
 import socket
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 from plait.features.encryption.questions import ECHO, Questions
@@ -35,7 +35,7 @@ class Probes:
     def __init__(self, questions: Questions, port: int) -> None:
         self._questions = questions
         self._port = port
-        self._listeners = 0
+        self._listeners: dict[socket.socket, asyncio.TimerHandle] = {}
         questions.answers[ECHO] = self._answer
 
     async def working(self, address: str, endpoints: Sequence[str], size_bytes: int) -> list[str]:
@@ -48,15 +48,15 @@ class Probes:
         return [each for each, is_returned in zip(endpoints, echoes, strict=True) if is_returned]
 
     async def _answer(self, sender: str, nonce: str) -> str | None:
-        if self._listeners >= _MOST_LISTENERS or not re.fullmatch("[0-9a-f]{32}", nonce):
+        if len(self._listeners) >= _MOST_LISTENERS or not re.fullmatch("[0-9a-f]{32}", nonce):
             return None
         for family in _HEADER_BYTES:
             with suppress(OSError):  # The kernel has no IPv6.
-                asyncio.get_running_loop().call_later(LISTEN_S, self._listen(family, nonce.encode()))
+                self._listen(family, nonce.encode())
         return "ready"
 
-    def _listen(self, family: socket.AddressFamily, nonce: bytes) -> Callable[[], None]:
-        """Return the probes with this nonce, until the result is called. Raises OSError."""
+    def _listen(self, family: socket.AddressFamily, nonce: bytes) -> None:
+        """Return the probes with this nonce, for `LISTEN_S`. Raises OSError."""
         loop, raw = asyncio.get_running_loop(), _raw_socket(family, nonce)
 
         def echo() -> None:
@@ -67,14 +67,17 @@ class Probes:
                 if port == self._port != source and probe.startswith(nonce):
                     raw.sendto(_UDP.pack(port, source, length, 0) + probe, sender)
 
-        def close() -> None:
-            self._listeners -= 1
-            loop.remove_reader(raw)
-            raw.close()
-
-        self._listeners += 1
         loop.add_reader(raw, echo)
-        return close
+        self._listeners[raw] = loop.call_later(LISTEN_S, self._end, raw)
+
+    def _end(self, raw: socket.socket) -> None:
+        self._listeners.pop(raw).cancel()
+        asyncio.get_running_loop().remove_reader(raw)
+        raw.close()
+
+    def close(self) -> None:
+        for raw in list(self._listeners):
+            self._end(raw)
 
 
 def _raw_socket(family: socket.AddressFamily, nonce: bytes) -> socket.socket:

@@ -76,6 +76,13 @@ def test_two_hidden_hosts_send_to_where_others_see_them_also_if_they_learned_ano
     assert difference(before, after, before).changes == {key(2): Peer("100.64.0.2", "203.0.113.2:7", 25)}
 
 
+def test_two_hosts_of_a_vpc_keep_their_private_path_when_they_learn_of_their_nats() -> None:
+    before = peers(host(1), [host(2)])
+    after = peers(host(1, seen_at="203.0.113.1:7"), [host(2, seen_at="203.0.113.2:7")])
+    working = {(key(2), "192.0.2.2:51820")}
+    assert difference(before, after, before, working).changes == {key(2): Peer("100.64.0.2", None, 25)}
+
+
 def test_hosts_behind_one_nat_try_their_own_addresses_first() -> None:
     one, two = host(1, seen_at="203.0.113.1:7"), host(2, seen_at="203.0.113.1:8")
     assert endpoints(one, two) == ("192.0.2.2:51820", "203.0.113.1:8")
