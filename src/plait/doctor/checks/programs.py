@@ -13,7 +13,6 @@ from plait.model.host_uplink import version_of
 from plait.net import dockerd, links
 from plait.net.firewall import listing
 from plait.net.firewall.rules import Packet, forward_drops
-from plait.net.host_uplink.docker_dns import record_file
 from plait.net.host_uplink.link import DEVICE
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
@@ -57,5 +56,5 @@ async def docker_dns(facts: Facts) -> Results:
             yield warning(
                 f"{problem} lacks Plait's resolver in {file}", docker.NO_SNAP if daemon.is_snap else remedy
             )
-        elif daemon.started_at < record_file(file).stat().st_mtime:
+        elif daemon.started_at < file.with_name(f"{file.name}.before-plait").stat().st_mtime:
             yield warning(f"{problem} has started before it got Plait's resolver", "systemctl restart docker")
