@@ -42,7 +42,7 @@ async def forwarding(facts: Facts) -> Results:
 async def docker_dns(facts: Facts) -> Results:
     """The Docker that runs now gives Plait's resolver to its containers."""
     config = facts.config
-    is_used = config.docker and of_store(config.store)
+    is_used = config.docker and of_store(config.store) is not None
     is_used = is_used and any(each.port_id for each in facts.need_database().on_bridge(config.bridge))
     if not is_used or (daemon := await to_thread(dockerd.running)) is None:
         yield "not in use"
