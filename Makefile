@@ -71,8 +71,8 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 matrix: pythons switches stores databases engines speakers kernel kubernetes openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: deb ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers or virtual: one kind)
-	for kind in $(or $(KIND),containers virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) scripts/machines || exit; done
+machines: deb ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers, shapes or virtual: one kind)
+	for kind in $(or $(KIND),containers shapes virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) scripts/machines || exit; done
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
 	@scripts/setup $(LAB_TESTS) bgp docker

@@ -137,6 +137,7 @@ for arguments in imports(pathlib.Path()):
     print("docker", shlex.join(arguments))
 END
     echo PAYMENT_URL=http://far.example/large >"$place/shop/.env"
+    sed -i '/labels:/d; /plait.http:/d' "$place/shop/compose.yaml" # No host has a proxy.
     # Five hosts share this machine's processors.
     sed -i 's/interval: 2s/interval: 15s/; s/timeout: 5s/timeout: 30s/' "$place/shop/compose.yaml"
 }
