@@ -143,6 +143,11 @@ STALE_BACKEND = _warning(
 SHARED_ZONES = _warning(
     "conntrack-zones-shared", "OVN uses the same conntrack zones on {bridge}", "{remedy} and this agent"
 )
+MTU_KEPT = _warning(
+    "endpoint-mtu",
+    "port {port!r} keeps its MTU of {mtu}, but its network now has {new_mtu}, so it depends on ICMP errors",
+    "unplug it and plug it in again",
+)
 BACKENDS_UNCHECKED = FaultKind(
     "health-checks",
     "backends can't be checked ({error})",

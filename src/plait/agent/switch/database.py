@@ -429,11 +429,8 @@ class SwitchDatabase(Part):
         for each in requests:
             self._engine.faults.clear(source := f"mtu of {each.port_id}")
             if each.device in larger and (port := self._engine.view.get(Port, each.port_id)):
-                text = (
-                    f"port {port.name!r} keeps its MTU of {larger[each.device]}, but its network now has "
-                    f"{each.mtu_bytes}, so it depends on ICMP errors: unplug it and plug it in again"
-                )
-                self._engine.faults.set(source, text, is_warning=True)
+                fault = fault_kinds.MTU_KEPT(port=port.name, mtu=larger[each.device], new_mtu=each.mtu_bytes)
+                self._engine.faults.set(source, fault)
         return [
             dataclasses.replace(each, mtu_bytes=larger.get(each.device, each.mtu_bytes)) for each in requests
         ]
