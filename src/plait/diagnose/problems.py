@@ -374,8 +374,7 @@ def pairs_of(states: Iterable[HostState]) -> tuple[PairOfHosts, ...]:
 
 def _pair(hosts: tuple[str, str], contacts: list[Contact], alive: Mapping[str, HostState]) -> PairOfHosts:
     worst = min(contacts, key=lambda each: (each.answers, not each.relay, -each.since))
-    cause = "IP versions" if len({":" in each.address for each in contacts if each.address}) > 1 else "NATs"
-    slow = [f"a relay on {worst.relay}, because their {cause} keep them apart"] if worst.relay else []
+    slow = [f"a relay on {worst.relay}, because NATs or IP versions keep them apart"] if worst.relay else []
     without_module = [host for host in hosts if "wireguard-go" in _encryption(alive[host])]
     if without_module:
         slow.append(f"wireguard-go on {' and '.join(without_module)}, because the kernel has no WireGuard")

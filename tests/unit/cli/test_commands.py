@@ -179,7 +179,7 @@ def test_status_says_how_hosts_that_encrypt_speak_to_each_other(plait) -> None:
         )
     relayed, direct = plait.ok("status").out.splitlines()[-3:-1]
     assert relayed.startswith("h2 and h3: by a relay on h1 since 2024-05-01")
-    assert relayed.endswith("; slow: a relay on h1, because their NATs keep them apart")
+    assert relayed.endswith("; slow: a relay on h1, because NATs or IP versions keep them apart")
     assert direct.startswith("h1 and h2: directly since 2024-05-01")
     assert direct.endswith("; slow: wireguard-go on h1, because the kernel has no WireGuard")
     silent = Contact(host="h1", since=1714561800, answers=False)
