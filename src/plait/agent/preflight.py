@@ -6,7 +6,7 @@ import socket
 from collections.abc import Awaitable
 from pathlib import Path
 from typing import TypedDict
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
@@ -14,7 +14,7 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import Unreachable
 from plait.store import keys
 from plait.store.api import StoreError
-from plait.store.open import open_store, without_password
+from plait.store.open import open_store, split_url, without_password
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
@@ -95,7 +95,7 @@ def _underlay(config: Config) -> str:
 
 
 def _has_file(url: str) -> bool:
-    path = Path(unquote(urlsplit(url).path))
+    path = Path(unquote(split_url(url).path))
     _writable(path.parent)
     if path.exists() and not os.access(path, os.W_OK):
         raise _Problem(f"{path} can't be written: run the agent as its owner")

@@ -2,7 +2,6 @@
 
 import time
 from dataclasses import dataclass
-from urllib.parse import urlsplit
 
 from plait.cluster import addresses, certificates, etcd, options, roles, services, starting
 from plait.cluster.addresses import Addresses
@@ -19,6 +18,7 @@ from plait.model.mesh import endpoint_text
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Put, Store
 from plait.store.etcd.admin import ROOT, EtcdAdmin
+from plait.store.open import split_url
 
 JOIN_WITHIN_S = 7 * 86400.0
 """How long the hosts of a cluster that is taken over count as alive before they have joined."""
@@ -151,5 +151,5 @@ async def admit_first(admin: EtcdAdmin, host: str) -> None:
 
 def has_store(url: str, address: str) -> bool:
     """Whether a store's URL is that of an etcd at this host's `address` without TLS and users."""
-    parts = urlsplit(url)
+    parts = split_url(url)
     return parts.scheme == "etcd" and parts.hostname == address and "@" not in parts.netloc

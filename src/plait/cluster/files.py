@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 
 import msgspec
 
@@ -30,6 +30,7 @@ from plait.cluster.certificates import Identity, each_of, is_key_of, new_key, re
 from plait.input_file import read_key_pair
 from plait.model.membership import Recovery
 from plait.net.files import replace_file
+from plait.store.open import split_url
 
 FOLDER = Path("/etc/plait")
 _ALL_BYTES = 128 << 10
@@ -205,7 +206,7 @@ class Files:
 
 def of_store(url: str) -> Files | None:
     """Return the files of the member whose store has this URL; None for any other store."""
-    certificate = Path(dict(parse_qsl(urlsplit(url).query)).get("cert", ""))
+    certificate = Path(dict(parse_qsl(split_url(url).query)).get("cert", ""))
     files = Files(certificate.parent.parent)
     return files if files.host.certificate == certificate and files.is_member else None
 

@@ -11,6 +11,7 @@ import msgspec
 
 from plait.cluster.files import Files, write
 from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, endpoint
+from plait.store.open import split_url
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
 
@@ -94,5 +95,5 @@ def _noted(files: Files) -> list[list[str]]:
 
 def managers(files: Files) -> list[str]:
     """Return one address of each manager, from the URL of the store."""
-    servers = urlsplit(str(read(files).get("store", ""))).netloc
+    servers = split_url(str(read(files).get("store", ""))).netloc
     return [urlsplit(f"//{each}").hostname or "" for each in servers.split(",") if each]

@@ -111,9 +111,16 @@ def _unescaped(url: str) -> StoreError:
     return StoreError(f"store URL {without_password(url)!r} has / or ? in its password: write %2F or %3F")
 
 
+def split_url(url: str) -> SplitResult:
+    """Split a store's URL. `urlsplit` refuses most lists of servers with IPv6 addresses. Raises ValueError."""
+    if (found := re.fullmatch(r"([^/?#]*//)([^/?#\s]*,[^/?#@\s]*)([/?#].*)?", url)) is None:
+        return urlsplit(url)
+    return urlsplit(f"{found[1]}servers{found[3] or ''}")._replace(netloc=found[2])
+
+
 def _split(url: str) -> SplitResult:
     try:
-        parts = urlsplit(url)
+        parts = split_url(url)
     except ValueError:
         # The error's text may contain the password.
         raise _wrong(url) from None

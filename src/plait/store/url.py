@@ -10,13 +10,13 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
 from plait.input_file import load_key_pair, read_text
 from plait.store.api import StoreError
-from plait.store.open import TLS_SUFFIX, options_of
+from plait.store.open import TLS_SUFFIX, options_of, split_url
 
 if TYPE_CHECKING:
     import ssl
@@ -94,7 +94,7 @@ def parse(url: str, *, port: int, options: Sequence[str] = ()) -> ServerUrl:
 
     Raises StoreError, also for a file that can't be read.
     """
-    parts = urlsplit(url)
+    parts = split_url(url)
     found = options_of(parts, (*options, *_TLS_OPTIONS, "password-file"))
     of_tls = {name: found[name] for name in _TLS_OPTIONS if name in found}
     tls = Tls(**of_tls) if parts.scheme.endswith(TLS_SUFFIX) else None
@@ -123,7 +123,7 @@ def parse(url: str, *, port: int, options: Sequence[str] = ()) -> ServerUrl:
 def is_same_store(one: str, other: str) -> bool:
     """Whether two URLs name one store, by a common server. Logins and TLS files may differ."""
     try:
-        urls = urlsplit(one), urlsplit(other)
+        urls = split_url(one), split_url(other)
     except ValueError:
         return False
     servers = [set(each.netloc.rpartition("@")[2].lower().split(",")) for each in urls]

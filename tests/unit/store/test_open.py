@@ -18,6 +18,7 @@ from plait.store.sqlite.driver import SqliteStore
         ("sqlite:///var/lib/plait/plait.db?synchronous=normal", SqliteStore),
         ("etcd://localhost", EtcdStore),
         ("etcd://10.0.0.1:2379,10.0.0.2:2379", EtcdStore),
+        ("etcd://192.0.2.1:2379,[2001:db8::1]:2379", EtcdStore),
         ("etcd://[::1]:2379,[2001:db8::1]/", EtcdStore),
         ("etcd://user:secret@etcd-1.example:2379", EtcdStore),
         ("etcds://etcd-1.example:2379", EtcdStore),

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from plait.store.api import StoreError
-from plait.store.open import open_store
+from plait.store.open import open_store, split_url
 from plait.store.remote.store import RemoteStore
 from plait.store.url import parse
 
@@ -72,3 +72,11 @@ def test_any_escaped_login_is_read_back(user, password):
 def test_any_text_gives_a_driver_or_a_store_error(scheme, rest):
     with suppress(StoreError):
         open_store(f"{scheme}://{rest}")
+
+
+@given(st.lists(st.sampled_from(["db", "192.0.2.1:7", "[2001:db8::1]", "[::1]:7"]), min_size=1, max_size=4))
+def test_servers_of_both_ip_versions_come_in_any_order(servers):
+    url = f"redis://me:a,b@{','.join(servers)}/3?sentinel=a,b"
+    parsed = parse(url, port=7, options=["sentinel"])
+    assert [str(each) for each in parsed.addresses] == [f"{each.removesuffix(':7')}:7" for each in servers]
+    assert (parsed.password, parsed.path, split_url(url).geturl()) == ("a,b", "3", url)

@@ -11,7 +11,6 @@ import socket
 import subprocess
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -26,6 +25,7 @@ from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import Underlay
+from plait.store.open import split_url
 from plait.tasks import wait_at_most
 
 log = structlog.get_logger("plait.underlay")
@@ -202,7 +202,7 @@ def underlay_address(configured: str | None, store: str) -> str:
 
 def source_towards_store(store: str) -> str | None:
     """Return the address from which this host reaches the store; None if it is here, or has no route."""
-    endpoints = filter(None, urlsplit(store).netloc.rpartition("@")[2].split(","))
+    endpoints = filter(None, split_url(store).netloc.rpartition("@")[2].split(","))
     return next(filter(None, (source_towards(_host_of(each)) for each in endpoints)), None)
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypedDict
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import parse_qs, unquote
 
 import click
 import msgspec
@@ -27,6 +27,7 @@ from plait.diagnose.bundle.redaction import Redactor
 from plait.input_file import read_text
 from plait.store import keys
 from plait.store.api import Snapshot, StoreError
+from plait.store.open import split_url
 from plait.store.url import PASSWORD_VARIABLE
 
 PATIENCE_S = 60.0
@@ -197,7 +198,7 @@ def _secrets_of_host(session: Session) -> Iterator[str]:
     files = [os.environ.get("PLAIT_TOKEN_FILE", "")]
     for url in (session.store_url, session.in_file("store", str)[0] or ""):
         with suppress(ValueError):
-            parts = urlsplit(url)
+            parts = split_url(url)
             yield from (parts.password or "", unquote(parts.password or ""))
             files += parse_qs(parts.query).get("password-file", ())
     for file in filter(None, files):

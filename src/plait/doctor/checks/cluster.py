@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl
 
 from cryptography import x509
 
@@ -28,7 +28,7 @@ from plait.intent.errors import counted, some
 from plait.intent.lookup import listing
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
-from plait.store.open import without_password
+from plait.store.open import split_url, without_password
 
 _WARN_DAYS = 21
 """Members renew with 30 days left. A certificate of a shorter life is reported in its last quarter."""
@@ -103,7 +103,7 @@ def _pairs(config: Config, files: Files | None) -> list[Paths]:
 
 
 def _url_options(config: Config) -> dict[str, str]:
-    return dict(parse_qsl(urlsplit(config.store).query))
+    return dict(parse_qsl(split_url(config.store).query))
 
 
 def _text(moment: datetime) -> str:
@@ -182,7 +182,7 @@ async def store(facts: Facts) -> Results:
     """The store answers, and reports no problem of its own."""
     url = without_password(facts.config.store).partition("?")[0]
     if isinstance(facts.cluster, Exception):
-        port = urlsplit(url).netloc.rpartition(":")[2]
+        port = split_url(url).netloc.rpartition(":")[2]
         problem = f"{url} gives no answer ({facts.cluster})"
         remedy = "start the store, or correct option store"
         if files := member_files(facts.config):

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import assert_never
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 from plait.store.api import (
     Batch,
@@ -43,7 +43,7 @@ from plait.store.etcd.quiet_grpc import grpc
 from plait.store.etcd.reading import EtcdReading, is_compacted, item, range_of, text
 from plait.store.etcd.watch import BUFFER_BYTES, PATIENCE_S, EtcdWatches
 from plait.store.limits import check_commit, check_get, check_ttl
-from plait.store.open import options_of
+from plait.store.open import options_of, split_url
 from plait.store.url import address_of, password_of
 
 TIMEOUT_S = 5.0
@@ -255,7 +255,7 @@ def _fill_write(message: pb.RequestOp, write: Write) -> None:
 
 def open_store(url: str) -> EtcdStore:
     """Return the store at an etcd:// or etcds:// URL. Raises StoreError."""
-    parts = urlsplit(url)
+    parts = split_url(url)
     options = options_of(parts, _OPTIONS)
     files = {name: Path(options[name]) for name in ("ca", "cert", "key") if name in options}
     if files and parts.scheme == "etcd":
