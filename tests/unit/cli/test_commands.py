@@ -188,7 +188,7 @@ def test_status_says_how_hosts_that_encrypt_speak_to_each_other(plait) -> None:
     assert (answer.code, answer.json["pairs"][0]) == (
         3,
         {"hosts": ["h1", "h3"], "answers": False, "relay": None, "since": "2024-05-01T11:10:00Z"}
-        | {"slow": "wireguard-go on h1, because the kernel has no WireGuard"},
+        | {"slow": "wireguard-go on h1, because the kernel has no WireGuard", "addresses": []},
     )
 
 

@@ -124,14 +124,19 @@ class Contacts:
 
     async def _answer_relay(self, sender: str, rest: str) -> str | None:
         if not self._mesh.here.is_hidden:
-            keys = {each.address: each.public_key for each in self._mesh.members}
-            if sender != rest and {sender, rest} <= keys.keys():
+            ends = [each for each in self._mesh.members if each.address in (sender, rest)]
+            keys = {each.address: each.public_key for each in ends if await self._is_direct(each)}
+            if len(keys) == 2:
                 async with self._starting_relay:
                     port = await asyncio.to_thread(self._relays.port, keys[sender], keys[rest])
                 if port is not None:
                     self._mesh.questions.tell(rest, MEET, sender, str(port))
                     return str(port)
         return None
+
+    async def _is_direct(self, there: MeshHost) -> bool:
+        """Whether this host needs no relay to another one, and so can be its relay."""
+        return not ((at := await self._endpoint_of(there.address)) and self._relay_at(at, there))
 
     async def _answer_meet(self, sender: str, rest: str) -> str | None:
         (address, _, port), members = rest.partition(" "), self._mesh.members

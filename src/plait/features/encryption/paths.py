@@ -49,7 +49,9 @@ def relays(
         each for each in members if not each.is_hidden and each != there and endpoints(here, each, usable)
     ]
     able = [each for each in able if all(_versions(each.endpoints) & end for end in ends)]
-    return _ordered(able, " ".join(sorted((here.name, there.name))))[:RELAYS_TRIED]
+    ordered = _ordered(able, " ".join(sorted((here.name, there.name))))
+    # A private address may have no route out, so a host with both IP versions is the safer choice.
+    return sorted(ordered, key=lambda each: -len(_versions(_public(each))))[:RELAYS_TRIED]
 
 
 def guides(here: MeshHost, members: Iterable[MeshHost]) -> list[MeshHost]:

@@ -30,6 +30,9 @@ def test_private_is_better_than_public_and_public_than_a_relay() -> None:
 
 def test_a_relay_has_the_ip_versions_of_both_hosts() -> None:
     assert relays(ONLY_V6, CLOUD, ALL, by_v6) == [DUAL]
+    for name in "abcdef":
+        with_private_nic = replace(ONLY_V6, name=name, endpoints=(*ONLY_V6.endpoints, "10.0.0.4:7952"))
+        assert relays(BESIDE, with_private_nic, ALL, lambda all: [at for at in all if "." in at])[0] == DUAL
 
 
 def test_only_hosts_that_can_not_dial_each_other_get_a_relay() -> None:
