@@ -112,7 +112,7 @@ def _unescaped(url: str) -> StoreError:
 
 
 def split_url(url: str) -> SplitResult:
-    """Split a store's URL. `urlsplit` refuses most lists of servers with IPv6 addresses. Raises ValueError."""
+    """Split a store's URL. `urlsplit` refuses a list with IPv6 behind IPv4. Raises ValueError."""
     if (found := re.fullmatch(r"([^/?#]*//)([^/?#\s]*,[^/?#@\s]*)([/?#].*)?", url)) is None:
         return urlsplit(url)
     return urlsplit(f"{found[1]}servers{found[3] or ''}")._replace(netloc=found[2])
