@@ -5,7 +5,7 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs site lock wheel deb clean
-.PHONY: quick-neutron pythons switches stores databases engines speakers kernel kubernetes openstack
+.PHONY: quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
@@ -68,7 +68,7 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 	@scripts/setup dev
 	env $(IN_MEMORY) $(PYTEST) --cov $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 
-matrix: pythons switches stores databases engines speakers kernel kubernetes openstack
+matrix: pythons switches stores databases engines speakers proxies kernel kubernetes openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
 machines: deb ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers, shapes or virtual: one kind)
@@ -143,6 +143,11 @@ engines:
 speakers:
 	@scripts/setup $(LAB_TESTS) bgp
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/speakers $(PYTEST_ARGS)
+
+# Sites with a current Caddy.
+proxies:
+	@scripts/setup $(LAB_TESTS) docker https
+	@$(AS_ROOT) scripts/proxies $(PYTEST_ARGS)
 
 # Open vSwitch's kernel datapath, in User Mode Linux (TESTS="tests/lab/policy -x": some).
 kernel:

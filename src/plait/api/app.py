@@ -158,16 +158,17 @@ def _page() -> list[Route]:
 
 
 class _Route(Route):
-    """A route whose parameter `port` may have an encoded slash, as in `shop%2Fapi`."""
+    """A route whose parameter `port` or `route` may have an encoded slash, as in `shop%2Fapi`."""
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         raw = scope.get("raw_path") or b""
-        if "port" not in self.param_convertors or b"%2f" not in raw.lower():
+        name = next((name for name in ("port", "route") if name in self.param_convertors), None)
+        if name is None or b"%2f" not in raw.lower():
             return super().matches(scope)
         path = "/".join(unquote(each).replace("/", "%2F") for each in raw.split(b"/"))
         match, found = super().matches({**scope, "path": path})
         if match is not Match.NONE:
-            found["path_params"]["port"] = found["path_params"]["port"].replace("%2F", "/")
+            found["path_params"][name] = found["path_params"][name].replace("%2F", "/")
         return match, found
 
 

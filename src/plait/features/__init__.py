@@ -125,12 +125,14 @@ class Feature(NamedTuple):
     """A folder of this package, the hooks that it uses, and its commands.
 
     `label`: its label of containers, whose `FeatureLabel` is at "label:LABEL" (see `frontends/engines`).
+    `label_options`: the further labels LABEL.OPTION.
     """
 
     name: str
     hooks: tuple[Hook[Any], ...]
     commands: tuple[Command, ...] = ()
     label: str = ""
+    label_options: tuple[str, ...] = ()
 
 
 _ENDPOINTS, _SECURITY = "Networks and endpoints", "Security groups"
@@ -177,6 +179,7 @@ FEATURES = (
             Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),
         ),
         label="plait.http",
+        label_options=("allow", "users", "redirects", "backend", "sticky", "strip"),
     ),
     Feature(
         "forward",

@@ -32,7 +32,7 @@ _TYPES = {
     "features.chains.intent": "ChainSettings FunctionSettings",
     "features.chains.model": "Chain ChainEnd Classifier Function FunctionMode Member OnFailure PortRange",
     "features.devices.model": "Device",
-    "features.https.model": "HttpRoute",
+    "features.https.model": "BackendProtocol HttpRoute RouteOptions",
     "features.metadata.model": "Metadata MetadataSettings",
     "features.mirrors.model": "Mirror MirrorDirection MirrorEnd",
     "intent.cluster.host_states": "HostState",

@@ -12,7 +12,7 @@ import msgspec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity
 
-SCHEMA = 5
+SCHEMA = 6
 """The newest schema that this version understands. A record names the oldest that is enough for it."""
 
 E = TypeVar("E", bound=Entity)

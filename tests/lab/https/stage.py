@@ -2,6 +2,7 @@
 
 import json
 import socket
+import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -61,11 +62,15 @@ class Stage:
         return start(self.engines[host], network, name, *options, command=command)
 
     @contextmanager
-    def application(self, container: str, *, host: str = "h2", port: int = 80) -> Iterator[None]:
+    def application(
+        self, container: str, *, host: str = "h2", port: int = 80, tls: ssl.SSLContext | None = None
+    ) -> Iterator[None]:
         """Serve `Application` in an idle container."""
         server = inside(
             self.engines[host].namespaces()[container], lambda: _Server(("::", port), Application)
         )
+        if tls is not None:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         server.server_name = container
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()
@@ -130,7 +135,9 @@ class Application(BaseHTTPRequestHandler):
                 self.wfile.write(data)
             self.close_connection = True
             return
-        body = json.dumps({"server": self.server.server_name, "headers": self.headers.items()}).encode()
+        body = json.dumps(
+            {"server": self.server.server_name, "path": self.path, "headers": self.headers.items()}
+        ).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     def log_message(self, format: str, *args: object) -> None:

@@ -15,8 +15,8 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.https.stage import Stage
 from tests.support.daemons.caddy import Answer
 
+from plait.features.https.caddyfile import installed_version
 from plait.features.https.proxy.addresses import dialled_ports
-from plait.features.https.proxy.caddy_config import STREAMS_OUTLIVE_RELOAD
 from plait.lab.image import PAGE
 from plait.lab.waiting import wait_until
 
@@ -116,8 +116,7 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
 
             stage.run(web, "third", f"plait.http={(third := stage.name())}")
             stage.browser.soon(third, stage.h1)
-            saved = (stage.proxies["h1"].folder / "caddy/autosave.json").read_text()
-            assert STREAMS_OUTLIVE_RELOAD not in saved or echoes(opened)
+            assert installed_version() < (2, 7) or echoes(opened)
 
 
 def test_releases_with_other_ports_lose_no_request_and_reload_no_proxy(stage: Stage) -> None:

@@ -67,6 +67,8 @@ def test_a_name_that_the_ca_cannot_reach_is_reported_with_the_reason(stage: Stag
     stage.unknown_names.add(lost := "lost.example.com")
     stage.run(stage.network(), "lost", f"plait.http={lost}")
     stage.wait_for_problem(f"host h1: {lost} has no certificate (", f"host h2: {lost} has no certificate (")
+    assert "no solvers" not in stage.problems()
+    stage.wait_for_problem(f"http://{lost}:80/.well-known/acme-challenge/")  # The CA's own reason.
     assert "let all its DNS records name hosts with a proxy" in stage.problems()
     assert stage.browser.request(name, stage.h1).status == 200
 
@@ -84,7 +86,9 @@ def test_a_proxy_is_removed_whole_and_its_next_set_up_has_the_certificates(
         stage.wait_for_problem(f"{name}: no proxy serves it: run 'plait proxy setup'")
         wait_until(lambda: is_free(h1.namespace, 80) and is_free(h1.namespace, 443), "the ports are free")
         with serving(h1.namespace, "nginx", 443):
-            assert "443" in plait(h1, "proxy", "setup", *stage.proxies["h1"].options, status=1)
+            refusal = plait(h1, "proxy", "setup", *stage.proxies["h1"].options, status=1)
+        assert "443" in refusal
+        assert "--https-port" in refusal
         assert not netns.exists(stage.proxies["h1"].namespace)
         with lab.frontend.in_project("plait"):
             assert [each.name for each in lab.frontend.run(lambda it: it.networks.list())] == ["host"]

@@ -9,8 +9,8 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_silent
 from tests.lab.https.stage import Stage
 
-from plait.features.https.model import MAX_NAME
 from plait.features.https.proxy.addresses import PROXIES, aliases
+from plait.features.https.syntax import MAX_NAME
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until

@@ -1,4 +1,4 @@
-"""The proxies of a lab's hosts, and their clients. $PLAIT_CADDY is the folder of another Caddy."""
+"""The proxies of a lab's hosts, and their clients."""
 
 import os
 import shlex
@@ -33,19 +33,20 @@ class LabProxy:
         self._caddy: Process | None = None
         host.journal.namespace(self.namespace)
 
-    def set_up(self) -> None:
-        command = [plait_command(), "proxy", "setup", *self.options]
+    def set_up(self, *options: str) -> str:
+        """Return the command's remarks."""
+        command = [plait_command(), "proxy", "setup", *self.options, *options]
         done = subprocess.run(command, env=os.environ | self.host.env, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
         self._command = shlex.split(done.stderr.partition("run Caddy by: ")[2])
         if self._caddy is None:
             self.start()
         wait_until(lambda: self.state() == "ok", f"the proxy of {self.host.name} serves")
+        return done.stderr
 
     def start(self) -> None:
-        path = os.pathsep.join(filter(None, (os.environ.get("PLAIT_CADDY"), os.environ["PATH"])))
         name, journal = f"caddy-{self.host.name}", self.host.journal.path
-        self._caddy = spawn(self._command, name=name, journal=journal, log=self.log, env={"PATH": path})
+        self._caddy = spawn(self._command, name=name, journal=journal, log=self.log)
 
     def kill(self) -> None:
         if self._caddy is not None:
@@ -67,6 +68,7 @@ class Answer(NamedTuple):
     status: int
     body: str
     location: str | None = None
+    cookie: str | None = None
 
 
 class Browser:
@@ -103,7 +105,12 @@ class Browser:
             client.sock = self.connect(name, address, port=port)
             client.request("GET" if body is None else "POST", path, body, headers or {})
             answer = client.getresponse()
-            return Answer(answer.status, answer.read().decode(), answer.getheader("Location"))
+            return Answer(
+                answer.status,
+                answer.read().decode(),
+                answer.getheader("Location"),
+                answer.getheader("Set-Cookie"),
+            )
         except (OSError, HTTPException) as error:
             return Answer(0, repr(error))
         finally:

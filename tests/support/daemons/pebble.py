@@ -32,7 +32,7 @@ _AT_ONCE = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUT
 class Pebble:
     """`records`: the address of each name in the DNS. `asked`: the names that any client has looked up.
 
-    `certificate` verifies the server itself, and `trust` the certificates that it issues.
+    `certificate` verifies the server itself, and `root` and `trust` the certificates that it issues.
     """
 
     def __init__(self, lab: Lab) -> None:
@@ -42,6 +42,7 @@ class Pebble:
         self._folder = lab.directory / "pebble"
         self._log = self._folder / "pebble.log"
         self.certificate = self._folder / "server.pem"
+        self.root = self._folder / "root.pem"
         self.trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
     @contextmanager
@@ -67,7 +68,8 @@ class Pebble:
         server = spawn(command, name="pebble", journal=journal, log=self._log, namespace=far, env=_AT_ONCE)
         try:
             with self._answering(far):
-                self.trust.load_verify_locations(cadata=wait_until(self._root, "Pebble answers"))
+                self.root.write_text(wait_until(self._root, "Pebble answers"))
+                self.trust.load_verify_locations(self.root)
                 yield self
         finally:
             server.kill()

@@ -78,7 +78,9 @@ backend add shop a --weight 2
 service create near --network web --subnet v4 --port 80 --port 53/udp --local
 backend add near 192.0.2.7,2001:db8::7 192.0.2.8 192.0.2.8@second --serve 80:9000
 backend drain shop a
-http create shop.example.com --service shop --port 80
+http create shop.example.com --service shop --port 80 --redirect www.example.com --sticky
+http create shop.example.com/api --service shop --strip --backend grpc --allow 192.0.2.0/24
+http set shop.example.com/api --user ana:$2a$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW
 port create fw-in --network web
 port create fw-out --network web
 function create fw --member fw-in:fw-out --mode router --on-failure bypass --probe 500ms

@@ -24,6 +24,8 @@ _ANNEXES = tuple(keys.ROOT + f"{kind}/" for kind in ANNEX_FLAGS)
 """Records whose text may be a secret as a whole, if it is damaged."""
 _WITH_ERRORS = (keys.HEALTH, keys.STATUSES, keys.HELD, keys.PROBLEMS)
 """Records that quote other programs."""
+_PASSWORD_HASH = re.compile(r"(?<=\$2[aby]\$\d\d\$)[./A-Za-z0-9]{53}")
+"""Its replacement has the same form, so that the record stays valid."""
 _FORMS = re.compile(
     r"""
     -----BEGIN\ [A-Z\ ]{0,30}PRIVATE\ KEY-----(?s:.*?)(?:-----END\ [A-Z\ ]{0,30}-----|\Z)
@@ -44,7 +46,7 @@ class Redactor:
     def text(self, text: str) -> str:
         for secret in self._known:
             text = text.replace(secret, HIDDEN)
-        return _FORMS.sub(HIDDEN, text)
+        return _FORMS.sub(HIDDEN, _PASSWORD_HASH.sub("." * 53, text))
 
     def document(self, value: Any) -> Any:
         """Return a JSON value with all its texts redacted; the names of fields stay."""
@@ -73,6 +75,7 @@ class Redactor:
         """Return None for a record whose fields can't be read, and so can't be emptied."""
         if not text.startswith("{") and not key.startswith(_ANNEXES):
             return self.text(text) if key == keys.SEALED else text
+        text = _PASSWORD_HASH.sub("." * 53, text)
         try:
             fields = json.loads(text)
         except (ValueError, RecursionError):

@@ -15,7 +15,7 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.features.https.faults import LEFTOVERS
-from plait.features.https.model import ABILITY
+from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.features.https.settings import (
     COMPONENT,
     ProxySettings,
@@ -39,7 +39,7 @@ _LEFTOVERS = "leftovers of the proxy"
 class RouteSupport(Part):
     """Announces that this host deletes HTTP routes with their containers and services."""
 
-    abilities = (ABILITY,)
+    abilities = ABILITY, OPTIONS_ABILITY
 
 
 class ProxyCalls(Part):
@@ -53,6 +53,12 @@ class ProxyCalls(Part):
         self._settings: ProxySettings | None = None
         self._changing = asyncio.Lock()
         self._is_enabled = asyncio.Event()
+        self._may_write = False
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        self._may_write = is_allowed
+        if self._proxy is not None:
+            self._proxy.report.allow_writes(is_allowed)
 
     def handlers(self) -> Mapping[str, Handler]:
         return {"proxy": self._show, "proxy setup": self._set_up, "proxy remove": self._remove}
@@ -74,6 +80,7 @@ class ProxyCalls(Part):
             from plait.features.https.proxy.proxy import Proxy
 
             self._proxy = Proxy(self._driver.site, self._driver.parts.get(Attachments))
+            self._proxy.report.allow_writes(self._may_write)
         return self._proxy
 
     async def _show(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -85,6 +92,8 @@ class ProxyCalls(Part):
             "namespace": namespace_of(self._driver.config),
             "settings": msgspec.to_builtins(self._settings),
             "state": self._driver.engine.components.states.get(COMPONENT, "ok"),
+            "proxies": 0 if self._proxy is None else self._proxy.count,
+            "refused": {} if self._proxy is None else self._proxy.refusals,
         }
 
     async def _set_up(self, request: dict[str, Any]) -> None:
@@ -93,7 +102,7 @@ class ProxyCalls(Part):
         async with self._changing:
             try:
                 write_secret(self._unfinished, msgspec.json.encode(settings))
-                await self._loaded().prepare()
+                await self._loaded().prepare(settings)
                 self._unfinished.replace(self._file)
             except BaseException as error:
                 with suppress(NotNow, OSError):

@@ -1,8 +1,11 @@
-"""`plait proxy setup` and `plait proxy remove`, which change this machine."""
+"""`plait proxy setup`, `configure` and `remove`, which change this machine."""
 
+import os
 import re
 import shlex
 import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -13,11 +16,16 @@ from msgspec.structs import replace
 from plait.cli.cluster.steps import check_root, refusals, say
 from plait.cli.commands import local_command
 from plait.cli.session import Session, shared_options, socket_option
-from plait.features.https.settings import ProxySettings
+from plait.features.https import syntax
+from plait.features.https.settings import LETS_ENCRYPT, ProxySettings
 from plait.input_file import read_text
-from plait.operations.results import named
+from plait.model.checks import Invalid
+from plait.operations.results import Result, named
 
 _STARTS_WITHIN_S = 20
+_CERTIFICATES_A_WEEK = 5
+"""Source: https://letsencrypt.org/docs/rate-limits/, "New Certificates per Exact Set of Identifiers"."""
+_OLDER_AGENT = "the agent is older than this command: run 'systemctl restart plait-agent'"
 # Caddy expands placeholders in braces in both values.
 _URL = re.compile(r"https://[^\s{}/]+(/[^\s{}]*)?")
 _EMAIL = re.compile(r"[^\s{}@]+@[^\s{}@]+")
@@ -44,8 +52,45 @@ def _options(command: Any) -> Any:
     type=click.Path(path_type=Path, file_okay=False, resolve_path=True),
     help="Use no systemd: keep Caddy's files here, and print the command that runs it.",
 )
+@click.option(
+    "--certificate",
+    "certificates",
+    multiple=True,
+    metavar="FILE[,KEY]",
+    help="An own certificate and its key in PEM, for all names that it covers; repeatable; '' removes all.",
+)
+@click.option(
+    "--trusted-proxy",
+    "trusted_proxies",
+    multiple=True,
+    metavar="PREFIX",
+    help="A CDN or proxy in front, whose X-Forwarded-For is believed; repeatable; '' removes all.",
+)
+@click.option(
+    "--access-log/--no-access-log", "has_access_log", default=None, help="Log each request to the journal."
+)
+@click.option(
+    "--http-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="The host's port for HTTP, behind another proxy [default: 80].",
+)
+@click.option(
+    "--https-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="The host's port for HTTPS, behind another proxy [default: 443].",
+)
 def setup(
-    session: Session, email: str | None, ca: str | None, ca_file: Path | None, directory: Path | None
+    session: Session,
+    *,
+    email: str | None,
+    ca: str | None,
+    ca_file: Path | None,
+    directory: Path | None,
+    certificates: Sequence[str],
+    trusted_proxies: Sequence[str],
+    **plain: Any,
 ) -> None:
     """Install and start Caddy, and publish it at this host's ports 80 and 443.
 
@@ -59,12 +104,23 @@ def setup(
     if email and not _EMAIL.fullmatch(email):
         raise click.UsageError(f"--email {email!r} is not an address: write it like ops@example.com")
     root = None if ca_file is None else _certificate(ca_file)
+    given = {name: value for name, value in plain.items() if value is not None}
+    if certificates:
+        given["certificates"] = [_certificate_files(text) for text in certificates if text]
+    if trusted_proxies:
+        given["trusted_proxies"] = [
+            _proxy_prefix(word) for text in trusted_proxies for word in text.replace(",", " ").split()
+        ]
     check_root()
+    shown = _ask(session, "proxy")
+    if given and "proxies" not in shown:
+        raise click.ClickException(_OLDER_AGENT)
     if directory is None and not unit.has_systemd():
         raise click.ClickException("this machine has no systemd to run Caddy: give --directory")
-    shown = _ask(session, "proxy")
     run_dir, folder = str(directory or unit.RUN_DIR), directory or unit.CONFIGURATION
-    settings = msgspec.convert({**(shown["settings"] or {}), "run_dir": run_dir}, ProxySettings)
+    settings = msgspec.convert({**(shown["settings"] or {}), **given, "run_dir": run_dir}, ProxySettings)
+    if settings.http_port == settings.https_port:
+        raise click.UsageError(f"HTTP and HTTPS both have port {settings.http_port}: give each its own")
     if ca not in (None, settings.ca):
         settings = replace(settings, ca=ca, ca_file=None)
     if email is not None:
@@ -76,6 +132,8 @@ def setup(
             unit.install_caddy(say)
         _ask(session, "proxy setup", **msgspec.to_builtins(settings))
         unit.write_files(folder, settings, root)
+        for warning in _warnings(settings, _ask(session, "proxy").get("proxies", 1)):
+            say(f"warning: {warning}")
         if directory is None:
             say(f"start {unit.UNIT}")
             unit.start(shown["namespace"])
@@ -83,6 +141,79 @@ def setup(
         else:
             say(f"run Caddy by: {shlex.join(unit.command(directory, shown['namespace']))}")
     session.send(named({"name": shown["host"]}))
+
+
+def _certificate_files(text: str) -> tuple[str, str]:
+    """Links are not resolved, because certbot renews a certificate by changing them."""
+    chain, _, key = text.partition(",")
+    return os.path.abspath(chain), os.path.abspath(key or chain)
+
+
+def _proxy_prefix(text: str) -> str:
+    with suppress(Invalid):
+        if "/" in (prefix := syntax.client(text)):
+            return prefix
+    raise click.UsageError(f"--trusted-proxy {text!r} can't be read: write it like 192.0.2.7 or 192.0.2.0/24")
+
+
+def _warnings(settings: ProxySettings, proxies: int) -> Iterator[str]:
+    from plait.features.https.caddyfile import installed_version
+
+    if (version := installed_version()) is not None and version < (2, 8):
+        lacks = "closes all WebSockets whenever a site changes, and " if version < (2, 7) else ""
+        yield (
+            f"Caddy {version[0]}.{version[1]} {lacks}can't tell the clients behind a CDN apart: install a "
+            "current one (https://caddyserver.com/docs/install), and run this command again"
+        )
+    if settings.ca == LETS_ENCRYPT and 2 * proxies > _CERTIFICATES_A_WEEK:
+        yield (
+            f"each of {proxies} proxies orders its own certificates, and Let's Encrypt issues only "
+            f"{_CERTIFICATES_A_WEEK} for a name in 7 days: set up or rebuild no more proxies than that in a "
+            "week, or use --certificate"
+        )
+
+
+@local_command(
+    "plait proxy configure shop.example.com --file shop.caddy",
+    "plait proxy configure shop.example.com --remove",
+    options=_options,
+)
+@click.argument("name")
+@click.option(
+    "-f", "--file", type=click.Path(path_type=Path, dir_okay=False), help="Directives of a Caddyfile."
+)
+@click.option("--remove", "is_removed", is_flag=True, help="Remove the site's own configuration.")
+def configure(session: Session, name: str, file: Path | None, is_removed: bool) -> None:
+    """Add Caddy's own directives to a host name on this host, or print those that it has.
+
+    They run after the checks of clients and passwords, and before the request is forwarded. Directives that
+    Caddy finds invalid change nothing.
+    """
+    from plait.features.https.caddyfile import translate
+
+    if file is not None and is_removed:
+        raise click.UsageError("--file and --remove exclude each other")
+    name = syntax.host_name(name)
+    check_root()
+    shown = _ask(session, "proxy")
+    if shown["settings"] is None:
+        raise click.ClickException("this host has no proxy: run 'plait proxy setup' first")
+    if (custom := shown["settings"].get("custom")) is None:
+        raise click.ClickException(_OLDER_AGENT)
+    if file is not None:
+        with refusals():
+            custom[name] = msgspec.to_builtins(translate(read_text(file), str(file)))
+    elif name not in custom:
+        raise click.ClickException(f"{name} has no own configuration on this host: --file adds one")
+    elif is_removed:
+        del custom[name]
+    else:
+        text = custom[name]["text"]
+        return session.send(Result({"name": name, "text": text}, text.splitlines()))
+    _ask(session, "proxy setup", **shown["settings"])
+    if refusal := _ask(session, "proxy")["refused"].get(name):
+        raise click.ClickException(refusal)
+    return session.send(named({"name": name}))
 
 
 @local_command("plait proxy remove", options=_options)

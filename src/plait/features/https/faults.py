@@ -33,3 +33,74 @@ ORDER_FAILED = FaultKind(
     "'systemctl restart plait-proxy'",
     explained_by=(PROXY_LOST.code,),
 )
+RATE_LIMITED = FaultKind(
+    "certificate-rate-limited",
+    "{site} {state} ({reason})",
+    "wait for the time that the CA names, because a restart does not help, and take this host out of the "
+    "name's DNS records until then",
+)
+OWN_EXPIRES = FaultKind(
+    "certificate-expires", "{site} {state}", "renew {file}, which the proxy then reads again"
+)
+OWN_UNUSABLE = FaultKind(
+    "certificate-unusable",
+    "certificate {file} can't be used ({reason})",
+    "give a chain and its key in PEM, in a folder like /etc/ssl that the agent can read",
+)
+BACKEND_SILENT = FaultKind(
+    "site-backend-silent",
+    "{site} answers 502, because its backends accept no connection at port {port}",
+    "name the port at which the server listens, like plait.http={host}:3000, and bind it to all addresses",
+    explained_by=(DENIED.code, "service-dead"),
+)
+BACKEND_NO_TLS = FaultKind(
+    "site-backend-no-tls",
+    "{site} answers 502, because its backends speak no TLS at port {port}",
+    "name their port for TLS, or remove plait.http.backend=https",
+)
+BACKEND_NO_HTTP = FaultKind(
+    "site-backend-no-http",
+    "{site} answers 502, because its backends speak no plain HTTP at port {port}",
+    "name their port for HTTP, or add plait.http.backend=https or grpc",
+    is_warning=True,
+)
+SCHEME_HTTP = FaultKind(
+    "site-scheme-http",
+    "the scheme in plait.http={label!r} has no effect, because port 80 always redirects to HTTPS",
+    "leave it out",
+    is_warning=True,
+)
+SCHEME_HTTPS = FaultKind(
+    "site-scheme-https",
+    "the scheme in plait.http={label!r} has no effect",
+    "leave it out, and add plait.http.backend=https if the container speaks TLS",
+    is_warning=True,
+)
+NOT_PICKED = FaultKind(
+    "site-not-sticky",
+    "{site} is balanced by connection, because a backend is outside its service's network",
+    "put all backends into that network",
+    is_warning=True,
+)
+CUSTOM_REFUSED = FaultKind(
+    "site-configuration-refused",
+    "{site} answers 503, because Caddy refuses its own configuration ({reason})",
+    "correct or remove that with 'plait proxy configure {site}'",
+)
+OPTIONS_DIFFER = FaultKind(
+    "site-options-differ",
+    "it is given different options, and only one set is in force",
+    "give all its containers the same labels, and see 'plait http show {site}'",
+    is_warning=True,
+)
+PATH_OPEN = FaultKind(
+    "site-path-open",
+    "it is open to everybody, although {enclosing} is restricted",
+    "restrict it too, or confirm that with plait.http.allow=all",
+    is_warning=True,
+)
+PATH_FOR_DEVICES = FaultKind(
+    "site-path-for-devices",
+    "devices don't reach it, because they resolve {host} to its public address",
+    "allow devices for the whole host name, or give the path a host name of its own",
+)

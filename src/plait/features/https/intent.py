@@ -1,16 +1,19 @@
 """The HTTP routes of a project.
 
 Rule 1: a host name is claimed in the commit that creates its route, so only one project can have it.
+All paths of a host name belong to one project, because they share cookies.
 Rule 2: labels never change a route's service, and nothing else changes a route while containers declare it.
 """
 
 from collections.abc import Collection, Sequence
+from typing import Any
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from plait.features.https.model import ABILITY, HttpRoute, host_name, port_of
+from plait.features.https.model import ABILITY, OPTIONS_ABILITY, PLAIN, HttpRoute, RouteOptions, port_of
 from plait.features.https.records import ROUTE, hostname_claim
+from plait.features.https.syntax import route_name
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -28,7 +31,7 @@ from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.services import Service
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, Revision
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
 from plait.store.reads import read_item
 
 MAX_ROUTES = 64
@@ -44,8 +47,8 @@ class HttpRoutes(NamedObjects[HttpRoute]):
         """Return a route and its record's revision. Raises NotFound, Invalid."""
         if "." not in ref:
             return await super().find(ref)
-        found = await self._owner(name := host_name(ref))  # It may be longer than the names of other objects.
-        if found is None or found[0].project != self.project:
+        found = await self._owner(name := route_name(ref))  # It may be longer than other objects' names.
+        if found is None or (found[0].project, found[0].name) != (self.project, name):
             raise names.not_found(HttpRoute, self.project, name)
         return found
 
@@ -53,13 +56,18 @@ class HttpRoutes(NamedObjects[HttpRoute]):
         """Return all of the project, by name."""
         return await listing.things(self.store, HttpRoute, ROUTE.prefix, self.project)
 
-    async def create(self, name: str, *, service: str, port: int | None = None) -> HttpRoute:
-        """Create a route, or take over the same one from labels. Raises NotFound, Taken, Full, Invalid."""
-        return await self._claim(host_name(name), service, port, container=None)
+    async def create(self, name: str, *, service: str, port: int | None = None, **options: Any) -> HttpRoute:
+        """Create a route with the fields of `RouteOptions`, or take over the same one from labels.
 
-    async def declare(self, name: str, *, service: str, port: int, container: str) -> HttpRoute:
+        Raises NotFound, Taken, Full, Invalid.
+        """
+        return await self._claim(route_name(name), service, port, RouteOptions(**options), container=None)
+
+    async def declare(
+        self, name: str, *, service: str, port: int, container: str, options: RouteOptions = PLAIN
+    ) -> HttpRoute:
         """Note that the labels of a container (its port's id) ask for a route. Raises as `create`."""
-        return await self._claim(host_name(name), service, port, container=container)
+        return await self._claim(route_name(name), service, port, options, container=container)
 
     async def withdraw(self, container: str, kept: Collection[str]) -> None:
         """Remove a container (its port's id) from its routes, except those to the services `kept`."""
@@ -80,9 +88,10 @@ class HttpRoutes(NamedObjects[HttpRoute]):
         name: str | UnsetType = UNSET,
         service: str | UnsetType = UNSET,
         port: int | UnsetType | None = UNSET,
+        **options: Any,
     ) -> HttpRoute:
         """Change the given fields. Raises NotFound, Taken, InUse, Full, Invalid."""
-        fields = given({"name": name if name is UNSET else host_name(name), "port": port})
+        fields = given({"name": name if name is UNSET else route_name(name), "port": port, **options})
 
         async def make(failed: Failed) -> Plan[HttpRoute]:
             before, revision = await self.find(ref)
@@ -91,10 +100,8 @@ class HttpRoutes(NamedObjects[HttpRoute]):
             port_of(target, after.port)
             if after != before:
                 _refuse_declared(before)
-            if after.name != before.name and (other := await self._owner(after.name)):
-                raise await self._taken(after.name, other[0])
             conditions = () if after.service == before.service else await self._capacity(target, at)
-            return plan_change(before, after, revision, *conditions)
+            return plan_change(before, after, revision, *conditions, *await self._check_names(after))
 
         return await carry_out(self.store, make, f"host name {ref!r}")
 
@@ -108,8 +115,17 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
         return await carry_out(self.store, make, f"host name {ref!r}")
 
-    async def _claim(self, name: str, service: str, port: int | None, *, container: str | None) -> HttpRoute:
+    async def _claim(
+        self, name: str, service: str, port: int | None, options: RouteOptions, *, container: str | None
+    ) -> HttpRoute:
         await refuse_older_agents(self.store, ABILITY, "keep HTTP routes")
+
+        def with_options(route: HttpRoute) -> HttpRoute:
+            return (
+                replace(route, **asdict(options))
+                if container is None
+                else route.with_label(container, options)
+            )
 
         async def make(failed: Failed) -> Plan[HttpRoute]:
             target, at = await self._resolve(Service, service)
@@ -127,20 +143,40 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                     containers=() if container is None else (container,),
                     is_declared=container is not None,
                 )
+                conditions += await self._check_names(route := with_options(route))
                 return plan_creation(route, *conditions, *await self._capacity(target, at))
             route, revision = found
             is_of_labels = container is not None and route.is_declared
             is_same = route.service == target.id and (is_of_labels or port_of(target, route.port) == number)
-            if not is_same or (container is None and not route.is_declared):
+            if not is_same or route.name != name or (container is None and not route.is_declared):
                 raise await self._taken(name, route)
             if container is None:
-                return plan_change(
-                    route, replace(route, port=port, is_declared=False, other_ports=()), revision
+                after = replace(route, port=port, is_declared=False, other_ports=())
+            else:
+                after = route.with_containers(
+                    route.asked_ports | {container: number if is_of_labels else route.port}
                 )
-            asked = route.asked_ports | {container: number if is_of_labels else route.port}
-            return plan_change(route, route.with_containers(asked), revision, *conditions)
+            conditions += await self._check_names(after := with_options(after))
+            return plan_change(route, after, revision, *conditions)
 
         return await carry_out(self.store, make, f"host name {name!r}")
+
+    async def _check_names(self, route: HttpRoute) -> Sequence[Compare]:
+        """Return compares that hold while no other route conflicts with it. Raises Taken, IntentError."""
+        if route.name != route.host or route.asked_options:
+            await refuse_older_agents(self.store, OPTIONS_ABILITY, "serve paths and options of sites")
+        compares: list[Compare] = []
+        for host in (route.host, *route.claimed_redirects):
+            claims = await self.store.snapshot(hostname_claim(host))
+            compares.append(PrefixUnchanged(hostname_claim(host), claims.revision))
+            for name in (key.removeprefix(hostname_claim("")) for key in claims.items):
+                found = await self._owner(name) if name.partition("/")[0] == host else None
+                if found is None or (other := found[0]).id == route.id:
+                    continue
+                is_other_path = other.host == route.host == host and name != route.name
+                if other.project != self.project or not is_other_path:
+                    raise await self._taken(host, other)
+        return compares
 
     async def _owner(self, name: str) -> tuple[HttpRoute, Revision] | None:
         """Return the route that has a host name, in any project."""
@@ -151,6 +187,10 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     async def _taken(self, name: str, route: HttpRoute) -> Taken:
         if route.project != self.project:
             return Taken(f"host name {name!r} belongs to another project", "choose another name")
+        if name in route.claimed_redirects:
+            return Taken(
+                f"host name {name!r} redirects to {route.host} already", "remove that redirect first"
+            )
         service = (await self._resolve(Service, route.service))[0]
         port = "" if route.port is None else f"port {route.port} of "
         return Taken(

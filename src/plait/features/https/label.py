@@ -1,35 +1,54 @@
-"""The label `plait.http=NAME[:PORT],…` of a container. PORT is the container's own.
+"""The label `plait.http=NAME[:PORT][/PATH],…` of a container, and its options. PORT is the container's own.
 
 With `plait.service` the names are routed to that service. Otherwise each name has an auxiliary service, whose
 backends are exactly the containers with that name in their label.
 """
 
-from collections.abc import Collection, Sequence
+import hashlib
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
 from msgspec.structs import replace
 
-from plait.features.https.model import HTTP_PORT, host_name, port_of
+from plait.features.https import faults, syntax
+from plait.features.https.model import HTTP_PORT, BackendProtocol, RouteOptions, port_of
+from plait.fields.table import TRUTHS
 from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join
 from plait.frontends.engines.serving import shortened
 from plait.intent import Intent, IntentError, NotFound
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.faults import Fault
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
 
 MAX_NAMES = 12
 """The names in one label. Each may be two of a port's 32 uses."""
+_ITEM = re.compile(
+    r"(?P<scheme>https?://)?(?P<host>[^/]*?)(:(?P<port>[0-9]{1,5}))?(?P<path>/.*)?", re.IGNORECASE
+)
+_LABEL = "plait.http"
+
+T = TypeVar("T")
+
+
+def _words(text: str) -> list[str]:
+    return text.replace(",", " ").split()
+
+
+def _items(text: str) -> Iterator[re.Match[str]]:
+    return filter(None, map(_ITEM.fullmatch, _words(text)))  # Every word matches.
 
 
 def parse(text: str) -> dict[str, int | None]:
     """Return the host names of a label, each with the container's port if it is given. Raises Invalid."""
     found: dict[str, int | None] = {}
-    for item in text.replace(",", " ").split():
-        written, _, digits = item.removesuffix("/").rpartition(":")
-        has_port = digits.isascii() and digits.isdecimal() and len(digits) <= 5 and bool(written)
-        name, port = (host_name(written), int(digits)) if has_port else (host_name(item), None)
+    for item in _items(text):
+        name = syntax.route_name(item["host"] + (item["path"] or ""))
+        port = int(item["port"]) if item["port"] else None
         checks.in_range(port, 1, 65535, "port")
         if found.setdefault(name, port) != port:
             raise Invalid(f"label plait.http has {name} with two ports: name it once")
@@ -39,12 +58,37 @@ def parse(text: str) -> dict[str, int | None]:
     return found
 
 
+def parse_options(labels: Mapping[str, str]) -> RouteOptions:
+    """Raises Invalid, also for an empty label, because an unset variable must not open a site."""
+
+    def listed(option: str, read: Callable[[str], str]) -> tuple[str, ...]:
+        if (text := labels.get(f"{_LABEL}.{option}")) is not None and not _words(text):
+            raise Invalid(f"label {_LABEL}.{option} is empty: give it a value, or leave it out")
+        return tuple(dict.fromkeys(map(read, _words(text or ""))))
+
+    def chosen(option: str, choices: Mapping[str, T], default: str) -> T:
+        if (text := labels.get(f"{_LABEL}.{option}", default).strip().lower()) not in choices:
+            raise Invalid(
+                f"label {_LABEL}.{option} can't be {text[:80]!r}: choose one of {', '.join(choices)}"
+            )
+        return choices[text]
+
+    return RouteOptions(
+        allow=listed("allow", syntax.client),
+        users=listed("users", syntax.user),
+        redirects=listed("redirects", syntax.host_name),
+        backend=chosen("backend", {protocol.value: protocol for protocol in BackendProtocol}, "http"),
+        sticky=chosen("sticky", TRUTHS, "false"),
+        strip=chosen("strip", TRUTHS, "false"),
+    )
+
+
 def container_port(name: str, exposed: Sequence[int]) -> int:
     """Return the port for a name without one: the only one that the image exposes, or 80. Raises Invalid."""
     if len(exposed) > 1 and HTTP_PORT not in exposed:
         raise Invalid(
             f"its image exposes the ports {', '.join(map(str, exposed))}: "
-            f"choose one, like plait.http={name}:{exposed[0]}"
+            f"choose one, like plait.http={f':{exposed[0]}'.join(syntax.split_name(name))}"
         )
     return exposed[0] if len(exposed) == 1 else HTTP_PORT
 
@@ -57,7 +101,15 @@ def service_port(service: Service, declared: Sequence[ServicePort], port: int | 
 
 
 class _HttpLabel(FeatureLabel):
+    def warnings(self, text: str, settings: ContainerSettings) -> Iterator[Fault]:
+        for item in _items(text):
+            if (scheme := (item["scheme"] or "").lower()) == "http://":
+                yield faults.SCHEME_HTTP(label=item[0][:80])
+            elif scheme and item["port"] and f"{_LABEL}.backend" not in dict(settings.options):
+                yield faults.SCHEME_HTTPS(label=item[0][:80])
+
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
+        parse_options(dict(settings.options))  # With a wrong one, the container joins no site.
         found = []
         for name, number in parse(text).items() if settings.service is None else ():
             with suppress(Invalid):  # `apply` reports it, and serves the other names.
@@ -67,12 +119,17 @@ class _HttpLabel(FeatureLabel):
     async def apply(
         self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join
     ) -> None:
-        refusals = []
+        refusals, options = [], parse_options(dict(settings.options))
         for name, number in parse(text).items():
             try:
-                await _route(intent, name, number, settings, await _port_for(intent, name, ports), join)
+                port = await _port_for(intent, name, ports)
+                service, number = await _join(name, number, settings, port, join)
+                await intent.http_routes.declare(
+                    name, service=service.id, port=number, container=port.id, options=options
+                )
             except (IntentError, Invalid) as error:
                 refusals.append(str(error))
+            options = replace(options, redirects=())  # They lead to the first name.
         if refusals:
             raise Invalid("; ".join(refusals))
 
@@ -90,24 +147,26 @@ async def _port_for(intent: Intent, name: str, ports: Sequence[Port]) -> Port:
 
 
 def _own_service(name: str, number: int | None, settings: ContainerSettings) -> ContainerSettings:
+    host, path = syntax.split_name(name)
+    if not re.fullmatch(r"[a-z0-9/]*", path):
+        path = f"//{hashlib.blake2b(path.encode(), digest_size=8).hexdigest()}"
     return ContainerSettings(
         # With its dots, the service's name would hide the public one in its network's DNS.
-        service=shortened(name.replace(".", "_")),
+        service=shortened(host.replace(".", "_") + path.replace("/", "__")),
         ports=(ServicePort(Protocol.TCP, HTTP_PORT, number or container_port(name, settings.exposed)),),
         health=settings.health,
         is_auxiliary=True,
     )
 
 
-async def _route(
-    intent: Intent, name: str, number: int | None, settings: ContainerSettings, port: Port, join: Join
-) -> None:
+async def _join(
+    name: str, number: int | None, settings: ContainerSettings, port: Port, join: Join
+) -> tuple[Service, int]:
+    """Make the container a backend, and return the route's service and its port."""
     if settings.service is None:
-        service, number = await join(port, _own_service(name, number, settings)), HTTP_PORT
-    else:
-        service = await join(port, settings)
-        number = service_port(service, settings.ports, number)
-    await intent.http_routes.declare(name, service=service.id, port=number, container=port.id)
+        return await join(port, _own_service(name, number, settings)), HTTP_PORT
+    service = await join(port, settings)
+    return service, service_port(service, settings.ports, number)
 
 
 LABEL = _HttpLabel()

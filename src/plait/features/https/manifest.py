@@ -6,13 +6,14 @@ from typing import Self
 
 from plait.features import Placed
 from plait.features.https.fields import HttpRouteFields
-from plait.features.https.model import HttpRoute, host_name
+from plait.features.https.model import HttpRoute
+from plait.features.https.syntax import ALL, route_name
 from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
 
 
 @dataclass(frozen=True, kw_only=True)
 class HttpRouteObject(HttpRouteFields, NamedObject):
-    """A host name at which the proxies serve a service by HTTPS."""
+    """A host name, or NAME/PATH, at which the proxies serve a service by HTTPS."""
 
     kind, section, shorthand = HttpRoute.kind, "http", "service"
     entity, collection = HttpRoute, "http_routes"
@@ -20,7 +21,7 @@ class HttpRouteObject(HttpRouteFields, NamedObject):
 
     @classmethod
     def check_name(cls, name: str) -> None:
-        host_name(name)
+        route_name(name)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
@@ -28,11 +29,14 @@ class HttpRouteObject(HttpRouteFields, NamedObject):
         return (cls.of(each, entities) for each in entities.own(HttpRoute) if not each.is_declared)
 
     def identified(self, world: ObjectIndex) -> Iterable[Self]:
-        return (replace(self, name=host_name(self.name)),)
+        return (replace(self, name=route_name(self.name)),)
 
     @property
     def opens(self) -> str | None:
-        return f"lets everybody reach service {self.service} by HTTPS"
+        clients = "everybody" if not self.allow or ALL in self.allow else ", ".join(self.allow)
+        return (
+            f"lets {clients}{' with a password' if self.users else ''} reach service {self.service} by HTTPS"
+        )
 
 
 KINDS = [Placed(HttpRouteObject)]

@@ -1,41 +1,98 @@
-"""HTTP routes, their host names, and the names by which the proxies are known in the store."""
+"""HTTP routes, their options, and the names by which the proxies are known in the store."""
 
-import re
 from collections import Counter
 from collections.abc import Container, Mapping
+from enum import StrEnum
 from typing import ClassVar
 
+import msgspec
 from msgspec.structs import replace
 
+from plait.features.https import syntax
 from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
-from plait.model.domains import punycode
-from plait.model.entities import DEFAULT_PROJECT, ProjectObject
+from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
 from plait.model.policy import Protocol
-from plait.model.services import Service
+from plait.model.services import Service, ServicePort
 
 ABILITY = "http routes"
 """An agent without it would delete a container or a service, and leave its routes behind."""
+OPTIONS_ABILITY = "http route options"
+"""A proxy without it would serve a restricted route to everybody."""
+DEVICES_GROUP = "plait-device-sites"
+"""The further security group of a proxy's port in a network that has a site for devices."""
 GROUP = "plait-proxy"
 """The security group of the proxies' ports in a project. It denies all incoming traffic."""
 PROXY_PROJECT, PROXY_NETWORK = host_uplink.PROJECT, "proxy"
 """The network in which each proxy has its public port. Its ports are the only list of the proxies."""
 HTTP_PORT, HTTPS_PORT = 80, 443
-MAX_NAME = 239
-"""Characters of a host name. The DNS allows 253, but Caddy's file issue_cert_NAME.lock must fit in 255."""
-_MAX_LABEL = 63
+MAX_CLIENTS, MAX_USERS, MAX_REDIRECTS = 64, 16, 4
 
-_LABEL = r"[a-z0-9]([a-z0-9-]*[a-z0-9])?"
-_HOST_NAME = re.compile(rf"({_LABEL}\.)+(?=[a-z]){_LABEL}")
-"""RFC 1123, section 2.1: the last label begins with a letter, so no address is a host name."""
+
+class BackendProtocol(StrEnum):
+    """What a proxy speaks with the backends. `GRPC` is HTTP/2 without TLS."""
+
+    HTTP = "http"
+    HTTPS = "https"
+    GRPC = "grpc"
+
+
+class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A client has to be one of `allow`, and to log in as one of `users`, where these are given.
+
+    `redirects`: other host names, which are redirected to the route's. `strip`: backends don't see its path.
+    """
+
+    allow: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    redirects: tuple[str, ...] = ()
+    backend: BackendProtocol = BackendProtocol.HTTP
+    sticky: bool = False
+    strip: bool = False
+
+    def __post_init__(self) -> None:
+        for texts, parse, most, what in (
+            (self.allow, syntax.client, MAX_CLIENTS, "allowed clients"),
+            (self.users, syntax.user, MAX_USERS, "users"),
+            (self.redirects, syntax.host_name, MAX_REDIRECTS, "redirects"),
+        ):
+            checks.at_most(most, texts, what, "a route")
+            for text in texts:
+                if parse(text) != text:
+                    raise Invalid(f"{text!r} has another spelling: write {parse(text)}")
+        if len(set(self.user_names)) < len(self.users):
+            raise Invalid(f"the users {', '.join(self.user_names)} repeat a name: give each one password")
+
+    @property
+    def user_names(self) -> list[str]:
+        return [user.partition(":")[0] for user in self.users]
+
+    @property
+    def limits_clients(self) -> bool:
+        return bool(self.allow) and syntax.ALL not in self.allow
+
+    @property
+    def is_restricted(self) -> bool:
+        return self.limits_clients or bool(self.users)
+
+    @property
+    def picks_backend(self) -> bool:
+        """Whether Caddy picks the backend. The switch sees neither cookies nor the calls in a connection."""
+        return self.sticky or self.backend is BackendProtocol.GRPC
+
+
+PLAIN = RouteOptions()
 
 
 class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
-    """Requests for the host name `name` are sent to a service; `port` None: see `port_of`.
+    """Requests for `name`, which is HOST or HOST/PATH, are sent to a service; `port` None: see `port_of`.
 
     `containers`: the ids of the ports whose labels declare the route. `is_declared`: labels have created it,
     and it is deleted with the last of these ports. `other_ports`: the containers of such a route that ask for
     another port of the service, as a new release does beside the old one.
+
+    `labelled`: the containers that ask for options, the newest last. The fields before it are the route's own
+    `RouteOptions`.
     """
 
     kind: ClassVar[str] = "http route"
@@ -48,15 +105,55 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     containers: tuple[str, ...] = ()
     is_declared: bool = False
     other_ports: tuple[tuple[str, int], ...] = ()
+    allow: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    redirects: tuple[str, ...] = ()
+    backend: BackendProtocol = BackendProtocol.HTTP
+    sticky: bool = False
+    strip: bool = False
+    labelled: tuple[tuple[str, RouteOptions], ...] = ()
 
     def __post_init__(self) -> None:
         for each in (self.id, self.service, self.project, *self.containers):
             checks.name(each, "id")
         # No record may have a placeholder or a wildcard for Caddy. Other projects see the id as the name.
-        if self.name != self.id and host_name(self.name) != self.name:
-            raise Invalid(f"host name {self.name!r} has another spelling: write {host_name(self.name)}")
+        if self.name != self.id and (spelt := syntax.route_name(self.name)) != self.name:
+            raise Invalid(f"host name {self.name!r} has another spelling: write {spelt}")
         for number in (self.port, *dict(self.other_ports).values()):
             checks.in_range(number, 1, 65535, "port")
+        if self.host in self.claimed_redirects:
+            raise Invalid(
+                f"{self.host} would redirect to itself: name another host name, like www.{self.host}"
+            )
+
+    @property
+    def needs_schema(self) -> int:
+        """An older proxy, which was down when the route was restricted, would serve it to everybody."""
+        return 6 if self.options.is_restricted else 1
+
+    @property
+    def host(self) -> str:
+        return syntax.split_name(self.name)[0]
+
+    @property
+    def asked_options(self) -> list[RouteOptions]:
+        """The options that anybody asks for: the route's own first, and then the newest container's."""
+        own = RouteOptions(**{field: getattr(self, field) for field in RouteOptions.__struct_fields__})
+        asked = (own, *(options for _, options in reversed(self.labelled)))
+        return [options for options in dict.fromkeys(asked) if options != PLAIN]
+
+    @property
+    def options(self) -> RouteOptions:
+        """The options in force. A route stays restricted while one container asks for that."""
+        return max((*self.asked_options, PLAIN), key=lambda options: options.is_restricted)
+
+    @property
+    def claimed_redirects(self) -> set[str]:
+        return {host for options in self.asked_options for host in options.redirects}
+
+    def with_label(self, container: str, options: RouteOptions) -> "HttpRoute":
+        labelled = dict(self.labelled) | {container: options}
+        return replace(self, labelled=tuple(item for item in labelled.items() if item[1] != PLAIN))
 
     @property
     def asked_ports(self) -> dict[str, int | None]:
@@ -67,7 +164,10 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
         """Return the route with these `asked_ports`. Its port stays while a container asks for it."""
         port = self.port if not asked or self.port in asked.values() else asked[min(asked)]
         others = tuple((id, each) for id, each in sorted(asked.items()) if each and each != port)
-        return replace(self, port=port, containers=tuple(sorted(asked)), other_ports=others)
+        labelled = tuple(item for item in self.labelled if item[0] in asked)
+        return replace(
+            self, port=port, containers=tuple(sorted(asked)), other_ports=others, labelled=labelled
+        )
 
     def port_among(self, taking: Container[str]) -> int | None:
         """Return the port that most of the containers ask for which are `taking` new connections."""
@@ -75,25 +175,17 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
         return max((self.port, *counts), key=counts.__getitem__)
 
 
-def host_name(text: str) -> str:
-    """Return the one spelling of a host name: lower-case ASCII without a final dot. Raises Invalid."""
-    name = re.sub(r"^https?://", "", text.strip().lower()).removesuffix("/").removesuffix(".")
-    shown = f"host name {text[:80]!r}"
-    if "/" in name or ":" in name:
-        raise Invalid(
-            f"{shown} is more than a name: write it like shop.example.com, without a port or a path"
-        )
-    if name.startswith("*."):
-        raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove: list each name")
-    if not name.isascii():
-        name = punycode(name)
-    if len(name) > MAX_NAME:
-        raise Invalid(f"{shown} has {len(name)} characters: {MAX_NAME} is the most")
-    if (longest := max(map(len, name.split(".")))) > _MAX_LABEL:
-        raise Invalid(f"{shown} has a part of {longest} characters: {_MAX_LABEL} is the most between dots")
-    if not _HOST_NAME.fullmatch(name):
-        raise Invalid(f"{shown} can't have a certificate: write a DNS name like shop.example.com")
-    return name
+class ProxyReport(Entity, frozen=True, kw_only=True, gc=False):
+    """One proxy's checks. `certificates`: the expiry by host name, in seconds since 1970.
+
+    `faults`: by the name of each route that it serves, the code of its fault, or "".
+    """
+
+    kind: ClassVar[str] = "proxy report"
+
+    host: str
+    certificates: dict[str, int] = msgspec.field(default_factory=dict)
+    faults: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 def port_of(service: Service, number: int | None) -> int:
@@ -104,3 +196,8 @@ def port_of(service: Service, number: int | None) -> int:
         remedy = f"choose one of {', '.join(map(str, numbers))}" if numbers else "give it one"
         raise Invalid(f"service {service.name!r} has no TCP port {chosen} for HTTP: {remedy}")
     return chosen
+
+
+def tcp_port(service: Service, number: int) -> ServicePort:
+    """Return the port that `port_of` has chosen."""
+    return next(port for port in service.ports if (port.protocol, port.number) == (Protocol.TCP, number))

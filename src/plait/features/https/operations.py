@@ -11,16 +11,23 @@ from plait.features.https.fields import HttpRouteFields, HttpRouteRow, route_row
 from plait.features.https.model import HttpRoute
 from plait.features.https.states import proxies
 from plait.operations.lists import ListOf
-from plait.operations.objects import Collection, Settings, create_flags, set_flags
+from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
 from plait.operations.results import Columns, Result, tabulated
 
-LIST = ListOf(HttpRouteRow, Columns(("name", "service", "port", "containers"), wide=("id",)))
+LIST = ListOf(
+    HttpRouteRow,
+    Columns(
+        ("name", "service", "port", "containers", "state", "expires"),
+        if_any=("allow", "users"),
+        wide=("backend_port", "redirects", "id"),
+    ),
+)
 
 http = Operations(
     "http",
     "Manage the host names at which the proxies serve services by HTTPS.",
-    "ROUTE is a host name or an id. Containers get a host name by the label plait.http.",
+    "ROUTE is a host name, NAME/PATH or an id. Containers get a host name by the label plait.http.",
 )
 ROUTES = Collection(
     http,
@@ -37,10 +44,11 @@ ROUTES = Collection(
 @click.argument("name")
 @create_flags(HttpRouteFields)
 async def create(context: Context, name: str, settings: Settings) -> Result[HttpRouteRow]:
-    """Route a host name to a service. The proxies obtain its certificate."""
+    """Route a host name, or NAME/PATH, to a service. The proxies obtain its certificate."""
     return await ROUTES.named(context, await context.intent.http_routes.create(name, **settings))
 
 
+@replaces_lists(ROUTES.read)
 @http.operation("set", "plait http set shop.example.com --service shop-v2")
 @ROUTES.argument
 @set_flags(HttpRouteFields)
@@ -73,7 +81,7 @@ async def list_(context: Context) -> Result[list[ProxyRow]]:
     return tabulated(rows, Columns(("host", "port")), of="host")
 
 
-proxy = extended(_proxy, commands.setup, commands.remove)
+proxy = extended(_proxy, commands.setup, commands.configure, commands.remove)
 
 API = ApiExtension(
     [*collection(P + "/http-routes/{route}", http), Resource("GET", "/proxies", _proxy["list"])], "export"

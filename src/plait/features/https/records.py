@@ -1,17 +1,18 @@
 """The records of HTTP routes in the store. Only hosts with a proxy follow them.
 
 http-route/<r>/info      a route
-alloc/hostname/<name>    the claim of its host name, which is the same key in all projects
+alloc/hostname/<name>    the claim of its host name, which is the same key in all projects; also NAME/PATH
+report/<host>/proxy      the results of a proxy's checks
 """
 
 from collections.abc import Iterator, Sequence
 
-from plait.features.https.model import HttpRoute
+from plait.features.https.model import HttpRoute, ProxyReport
 from plait.intent.commit.transactions import gone, updated
 from plait.intent.lookup.names import network_of_port
 from plait.store import keys
 from plait.store.api import Revision, Write
-from plait.store.kinds import BUNDLED, INTENT, RecordKind, records_of
+from plait.store.kinds import BUNDLED, INTENT, LOCAL, RecordKind, records_of
 from plait.store.relations import Derived
 
 _WORD = "http-route"
@@ -19,8 +20,8 @@ hostname_claim = keys.KeyPattern[str]("alloc/hostname/{name}")
 
 
 def _derived(route: HttpRoute) -> Derived:
-    """Its host name, and its uses of its service and of its containers' ports."""
-    yield hostname_claim(route.name), route.id
+    """Its names, and its uses of its service and of its containers' ports."""
+    yield from ((hostname_claim(name), route.id) for name in (route.name, *sorted(route.claimed_redirects)))
     yield from ((keys.used(each, _WORD, route.id), route.id) for each in (route.service, *route.containers))
 
 
@@ -48,4 +49,5 @@ ROUTE = RecordKind(
     used_as=_WORD,
     release=_release,
 )
-KINDS = (ROUTE,)
+REPORT = RecordKind(keys.report("{host}", "proxy"), LOCAL | BUNDLED, ProxyReport)
+KINDS = ROUTE, REPORT

@@ -1,9 +1,11 @@
-"""The settings of one host's proxy. They stay on that host, so no other host can choose its CA."""
+"""The settings of one host's proxy. They stay on that host, so no other host or project can choose them."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
+
+from plait.features.https.model import HTTP_PORT, HTTPS_PORT
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
@@ -13,16 +15,32 @@ COMPONENT = "proxy"
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
 
+class CustomSite(msgspec.Struct, frozen=True):
+    """An admin's own configuration of a host name: its `text` in a Caddyfile, and what Caddy made of it."""
+
+    text: str
+    routes: list[Any]
+    error_routes: list[Any]
+
+
 class ProxySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`run_dir`: the folder in which Caddy has its admin socket and its log of failed orders.
 
     `ca`: the URL of the ACME directory. `ca_file`: the certificate that verifies it; None: the system's do.
+    `certificates`: the files of own certificates and of their keys. `trusted_proxies`: the prefixes of a CDN
+    or proxy in front. `http_port`, `https_port`: the host's. `custom`: by host name.
     """
 
     run_dir: str
     ca: str = LETS_ENCRYPT
     ca_file: str | None = None
     email: str | None = None
+    certificates: tuple[tuple[str, str], ...] = ()
+    trusted_proxies: tuple[str, ...] = ()
+    has_access_log: bool = False
+    http_port: int = HTTP_PORT
+    https_port: int = HTTPS_PORT
+    custom: dict[str, CustomSite] = msgspec.field(default_factory=dict)
 
     @property
     def admin_socket(self) -> Path:

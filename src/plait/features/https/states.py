@@ -1,11 +1,20 @@
 """The problems of HTTP routes that the store shows. Each proxy's agent reports Caddy and its certificates."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from plait.diagnose.extension import ObjectOverview
 from plait.features.https import faults
-from plait.features.https.model import GROUP, PROXY_NETWORK, PROXY_PROJECT, HttpRoute, port_of
-from plait.features.https.records import ROUTE
+from plait.features.https.model import (
+    GROUP,
+    PLAIN,
+    PROXY_NETWORK,
+    PROXY_PROJECT,
+    HttpRoute,
+    ProxyReport,
+    port_of,
+)
+from plait.features.https.records import REPORT, ROUTE
+from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
@@ -25,6 +34,21 @@ async def proxies(store: Store) -> list[Port]:
     claim = await read_item(store, names.name_key(Network, PROXY_PROJECT, PROXY_NETWORK))
     found = {} if claim is None else (await store.snapshot(keys.port.prefix(claim.value.decode()))).items
     return sorted(readable(Port, found), key=lambda each: each.host or "")
+
+
+async def read_reports(store: Store) -> list[ProxyReport]:
+    """Return a report for each proxy. It is empty unless the agent runs, and is new enough to write one."""
+    hosts = [port.host or "" for port in await proxies(store)]
+    running = await read_all(store, map(keys.health, hosts))
+    records = await read_all(store, (REPORT.key(host) for host in hosts if keys.health(host) in running))
+    reports = {report.host: report for report in readable(ProxyReport, records)}
+    return [reports.get(host, ProxyReport(host=host)) for host in hosts]
+
+
+def state_of(route: HttpRoute, reports: Sequence[ProxyReport]) -> str:
+    """Return the code of a route's first fault; else "ok", or "unknown" while a proxy has not checked it."""
+    codes = [report.faults.get(route.name) for report in reports] or [faults.NO_PROXY.code]
+    return next(filter(None, codes), "unknown" if None in codes else "ok")
 
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
@@ -48,9 +72,25 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             problem = await _denial(store, service, number) if service.id in filtered else None
         if not hosts:
             problem = faults.NO_PROXY()
-        condition, problems = ("failing", (problem,)) if problem else ("ok", ())
+        problems = (*([problem] if problem else ()), *_option_faults(route, routes))
+        condition = "failing" if problems else "ok"
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
     return (*found, *await _lost(store, hosts))
+
+
+def _option_faults(route: HttpRoute, routes: Sequence[HttpRoute]) -> Iterator[Fault]:
+    """A path inherits no restrictions, because they would vanish with the enclosing route's containers."""
+    if len(route.asked_options) > 1:
+        yield faults.OPTIONS_DIFFER(site=route.name)
+    if route.name == route.host:
+        return
+    options = route.options
+    enclosing = {other.name: other.options for other in routes if route.name.startswith(f"{other.name}/")}
+    restricted = [name for name, others in enclosing.items() if others.is_restricted]
+    if restricted and not (options.allow or options.users):
+        yield faults.PATH_OPEN(enclosing=restricted[0])
+    if DEVICES in options.allow and DEVICES not in enclosing.get(route.host, PLAIN).allow:
+        yield faults.PATH_FOR_DEVICES(host=route.host)
 
 
 async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:

@@ -26,6 +26,7 @@ _PACKAGES = {"caddy": "caddy", "ca-certificates": "update-ca-certificates"}
 
 _TEXT = """\
 # Written by 'plait proxy setup'. The agent loads Caddy's configuration.
+# The digest of the program, so that a set-up restarts an upgraded Caddy: {digest}
 [Unit]
 Description=Plait proxy: Caddy, which serves host names by HTTPS
 After=plait-agent.service
@@ -94,9 +95,12 @@ def write_files(folder: Path, settings: ProxySettings, certificate: bytes | None
 
 
 def start(namespace: str) -> None:
-    """Start Caddy now and at each boot. One that runs is restarted only if its unit changes."""
-    caddy = shutil.which("caddy")
-    text = _TEXT.format(caddy=caddy, configuration=CONFIGURATION, namespace=namespaces.NAMED / namespace)
+    """Start Caddy now and at each boot. One that runs is restarted only if it or its unit changes."""
+    caddy = shutil.which("caddy") or "/usr/bin/caddy"
+    digest = hashlib.sha256(Path(caddy).read_bytes()).hexdigest()[:16]
+    text = _TEXT.format(
+        caddy=caddy, digest=digest, configuration=CONFIGURATION, namespace=namespaces.NAMED / namespace
+    )
     is_changed = services.define(UNIT, text)
     if is_changed or not services.is_active(UNIT):
         # Another Caddy may not understand the configuration that the last one saved.

@@ -23,6 +23,7 @@ from plait.intent.services.service_spec import HealthCheckChange, parse_health, 
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.faults import Fault
 from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.typos import misspelt
 
@@ -30,7 +31,10 @@ SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
 OF_FEATURES = {each.label: each.name for each in features.FEATURES if each.label}
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, *OF_FEATURES)
+OPTIONS = {
+    f"{each.label}.{option}": each.label for each in features.FEATURES for option in each.label_options
+}
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
 _COMPOSE = "com.docker.compose."
 
@@ -39,7 +43,8 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings in a container's labels. `service` None: it is no backend.
 
     `addresses`: those of the service; empty: Plait chooses them. `is_auxiliary`: as in `Service`.
-    `of_features`: the features' labels with their texts. `exposed`: the TCP ports that its image names.
+    `of_features`: the features' labels with their texts, and `options` their further labels.
+    `exposed`: the TCP ports that its image names.
     """
 
     service: str | None = None
@@ -51,6 +56,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     published: tuple[PortNumber, ...] = ()
     is_auxiliary: bool = False
     of_features: tuple[tuple[str, str], ...] = ()
+    options: tuple[tuple[str, str], ...] = ()
     exposed: tuple[int, ...] = ()
     workload: str | None = None
 
@@ -61,6 +67,9 @@ Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
 
 class FeatureLabel(Protocol):
     """A feature's label, which gives the services of a container a further use."""
+
+    def warnings(self, text: str, settings: ContainerSettings) -> Iterator[Fault]:
+        """Yield a warning for each part of the label that is accepted, but not followed."""
 
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
         """Return the further services that `apply` makes a container join. Raises Invalid."""
@@ -104,7 +113,14 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
-    return any(is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, *OF_FEATURES) for name in labels)
+    return any(
+        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, *OF_FEATURES, *OPTIONS) for name in labels
+    )
+
+
+def warnings(settings: ContainerSettings) -> Iterator[Fault]:
+    for name, text in settings.of_features:
+        yield from feature_label(name).warnings(text, settings)
 
 
 def without_effect(labels: Mapping[str, str]) -> Iterator[str]:
@@ -112,6 +128,8 @@ def without_effect(labels: Mapping[str, str]) -> Iterator[str]:
     if HEALTH in labels and labels.keys().isdisjoint((SERVICE, *OF_FEATURES)):
         yield f"{HEALTH} has no effect without a service: add {SERVICE}"
     for name in labels:
+        if name in OPTIONS and OPTIONS[name] not in labels:
+            yield f"{name} has no effect alone: add {OPTIONS[name]}"
         if not is_ours(name) and (meant := _normalised(name)) in ALL:
             yield f"label {name!r} has no effect: write {meant}"
 
@@ -160,6 +178,7 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
             domains=read_domains(labels),
             published=tuple(parse_number(each) for each in _listed(labels.get(PUBLISH, ""))),
             of_features=tuple((name, labels[name]) for name in OF_FEATURES if name in labels),
+            options=tuple((name, labels[name]) for name in OPTIONS if name in labels),
         )
     except Invalid as error:
         raise Invalid(f"labels can't be followed: {error}") from None

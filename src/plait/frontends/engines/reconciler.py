@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.engines import backends, serving
+from plait.frontends.engines import backends, labels, serving
 from plait.frontends.engines.backends import Refusals, StoredBackends, TaskServices, port_of
 from plait.frontends.engines.containers import (
     Container,
@@ -100,6 +100,7 @@ class ContainerReconciler(Part):
         self._records.note(_NOTES, id, None)
         self.report(id, "replica", ())
         self.report(id, "store", ())
+        self._site.engine.faults.clear(f"labels of {id}")
 
     def forget_port(self, port: str) -> None:
         """Drop an endpoint that its engine has removed."""
@@ -141,6 +142,9 @@ class ContainerReconciler(Part):
             networks = {each.network: self.facts(each.project, each.network) for each in present}
             wanted = plan(replace(container, endpoints=present), networks)
             problems = list(wanted.problems)
+            if container.id in self._tracked:
+                warnings = (each for member in container.members for each in labels.warnings(member.settings))
+                self._site.engine.faults.set(f"labels of {container.id}", *warnings)
             for endpoint in set(container.endpoints).difference(present):
                 if not container.namespace:
                     continue  # Docker is asked whether it still runs.

@@ -1,17 +1,23 @@
 """Host names, the label, `plait http`, files, and the pure parts of the proxy."""
 
 import asyncio
+import json
 import re
 
 import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
+from plait.diagnose.bundle.redaction import Redactor
 from plait.features.https import label
-from plait.features.https.model import MAX_NAME, HttpRoute, host_name
+from plait.features.https.model import PLAIN, HttpRoute, RouteOptions
+from plait.features.https.proxy import caddy, proxy
 from plait.features.https.proxy.addresses import dialled_ports
 from plait.features.https.proxy.caddy_config import Target
 from plait.features.https.proxy.reloads import LINGERS_S, ORDER_TAKES_S, Reloads
+from plait.features.https.settings import ProxySettings
+from plait.features.https.syntax import MAX_NAME, host_name, route_name
+from plait.frontends.engines.labels import OPTIONS
 from plait.intent import Intent, Taken
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
@@ -41,13 +47,15 @@ def test_other_texts_are_no_host_names(text: str) -> None:
 
 
 @seed(1)
-@given(st.text() | st.text('aü1.-:, {}*"\n'))
+@given(st.text() | st.text('aü1.-:, {}*"\n/'))
 def test_a_label_yields_only_plain_names_or_is_refused(text: str) -> None:
     try:
         found = label.parse(text)
     except Invalid:
         return
-    assert all(re.fullmatch(r"[a-z0-9.-]+", each) and host_name(each) == each for each in found)
+    assert all(
+        re.fullmatch(r"[a-z0-9.-]+(/[a-z0-9._~@+-]+)*", each) and route_name(each) == each for each in found
+    )
 
 
 def test_a_stored_placeholder_is_refused() -> None:
@@ -145,3 +153,65 @@ def test_the_longest_host_name_works_in_commands_and_files(plait, refused, tmp_p
     plait.ok("apply", "-f", str(file))
     assert plait.ok("http", "show", LONGEST, "-o", "json").json["name"] == LONGEST
     assert plait.audit() == []
+
+
+USER = f"ana:$2a$04${'x' * 53}"
+
+
+@seed(2)
+@given(st.sampled_from(sorted(OPTIONS)), st.text() | st.text("a1.:/%, {}$") | st.just("fe80::1%{env.A}"))
+def test_an_option_has_no_placeholder_or_is_refused(option: str, text: str) -> None:
+    try:
+        options = label.parse_options({option: text})
+    except Invalid:
+        return
+    assert "{" not in repr(options)
+
+
+def test_the_newest_options_count_but_a_restriction_stays_while_a_container_asks_for_it() -> None:
+    old, new, sticky = (
+        RouteOptions(users=(USER,)),
+        RouteOptions(allow=("devices",)),
+        RouteOptions(sticky=True),
+    )
+    route = HttpRoute(id="r", name=NAME, service="s")
+    for container, options in zip("abcda", (old, new, sticky, PLAIN, old), strict=True):
+        route = route.with_label(container, options)
+    left = ("abcd", "acd", "cd", "d")
+    assert [route.with_containers(dict.fromkeys(ids)).options for ids in left] == [new, old, sticky, PLAIN]
+
+
+def test_paths_and_redirects_belong_to_one_project_and_outlast_an_export(plait, refused, tmp_path) -> None:
+    for project in ("default", "other"):
+        plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24", "--project", project)
+        plait.ok("service", "create", "shop", "--network", "web", "--port", "80", "--project", project)
+    create, www = ("http", "create", "--service=shop"), f"www.{NAME}"
+    plait.ok(*create, f"{NAME}/API/", "--strip", "--backend=grpc")
+    for words in ([NAME], [f"{NAME}/x"], ["a.test", f"--redirect={NAME}"]):
+        refused(*create, *words, "--project=other", says="belongs to another project")
+    plait.ok(*create, f"{NAME}.au", "--project=other")
+    plait.ok(*create, NAME, f"--redirect={www}", "--allow=192.0.2.7", f"--user={USER}")
+    for name in (www, f"{www}/x"):
+        refused(*create, name, says="redirects to")
+    refused(*create, f"{NAME}/../x", says="can't be routed")
+    refused("http", "set", NAME, f"--name={NAME}/api", says="already")
+    assert "site-path-open" in [each["code"] for each in plait("status", "-o", "json").json["problems"]]
+    assert (
+        USER
+        not in str(Redactor(()).records({key: item.value for key, item in plait.stored().items()}))
+        + plait.ok("http", "list", "-o", "json").out
+    )
+    (file := tmp_path / "net.yaml").write_text(exported := plait.ok("export").out)
+    plait.ok("http", "delete", f"{NAME}/api")
+    assert "users ana" in plait("http", "set", NAME, "--no-users", "--no-redirects", "--allow=all").err
+    plait.ok("apply", "-f", str(file))
+    assert USER in exported == plait.ok("export").out
+    assert plait.audit() == []
+
+
+def test_a_rate_limit_has_its_own_remedy(tmp_path) -> None:
+    error = f"HTTP 429 {caddy.RATE_LIMITED} - too many certificates (5) already issued {'x' * 400}"
+    settings = ProxySettings(run_dir=str(tmp_path))
+    settings.failure_log.write_text(json.dumps({"identifier": NAME, "error": error}))
+    fault = proxy._certificate_fault(NAME, None, caddy.failures(settings)[NAME], ())
+    assert fault.kind.code == "certificate-rate-limited"

@@ -21,7 +21,7 @@ class FakeProxy:
         self.has_ports = self.is_failing = False
         self.settings: ProxySettings | None = None
 
-    async def prepare(self) -> None:
+    async def prepare(self, settings: ProxySettings) -> None:
         self.has_ports = True
         self._fail()
 

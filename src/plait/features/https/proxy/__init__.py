@@ -9,6 +9,8 @@ balances, drains and filters the proxy's connections like those of any other por
 addresses.py      the public network, and the aliases of services (pure)
 namespace.py      the links, routes and translations in the namespace
 ports.py          the proxy's ports in the store
+sites.py          the sites and translations that routes need (pure)
+certificates.py   the files of own certificates; checks.py: the checks of backends
 caddy_config.py   Caddy's configuration (pure); reloads.py: when it is loaded (pure)
 caddy.py          the running Caddy: its admin socket, and its certificates
 proxy.py          follows the store, and keeps all of these as desired

@@ -29,16 +29,22 @@ def address_of(service: Service) -> str:
     return min(service.ips, key=lambda each: ":" in each)
 
 
-def aliases(services: Iterable[Service]) -> dict[str, str]:
-    """Return an alias for each service, by its id.
+def aliases(services: Iterable[Service], endpoints: Iterable[tuple[str, str]] = ()) -> dict[str, str]:
+    """Return an alias for each service, by its id, and for each port (an id) and address, by "ID ADDRESS".
 
     An alias follows from the service's network and name, so neither a restart of the agent nor a recreated
     service changes Caddy's configuration. If two services collide, both move: neither inherits the other's.
     """
     found: dict[str, str] = {}
-    pending, contested, attempt = {each.id: each for each in services}, set[str](), 0
+    pending = {each.id: (f"{each.network} {each.name}", address_of(each)) for each in services}
+    pending |= {f"{port} {address}": (f"{port} {address}", address) for port, address in endpoints}
+    contested, attempt = set[str](), 0
     while pending:
-        proposed = {id: _alias(each, attempt) for id, each in pending.items()}
+        # The id separates two records with one name, which only a damaged store has.
+        proposed = {
+            id: _alias(f"{id} {attempt}" if attempt else seed, address)
+            for id, (seed, address) in pending.items()
+        }
         contested |= {alias for alias, uses in Counter(proposed.values()).items() if uses > 1}
         taken = contested.union(found.values())
         found |= {id: alias for id, alias in proposed.items() if alias not in taken}
@@ -63,8 +69,6 @@ def _digest(text: str) -> int:
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest())
 
 
-def _alias(service: Service, attempt: int) -> str:
-    # The id separates two records with one name, which only a damaged store has.
-    text = f"{service.network} {service.name}" if attempt == 0 else f"{service.id} {attempt}"
-    prefix = ALIASES[6 if ":" in address_of(service) else 4]
+def _alias(text: str, address: str) -> str:
+    prefix = ALIASES[6 if ":" in address else 4]
     return str(prefix[1 + _digest(text) % (prefix.num_addresses - 1)])

@@ -8,13 +8,17 @@ and is disabled. Caddy's own solution, a shared storage, would put the keys on t
 Source: https://caddyserver.com/docs/json/
 """
 
-from collections.abc import Mapping
+import hashlib
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import product
 from typing import Any, NamedTuple
 
-from plait.features.https.model import HTTP_PORT, HTTPS_PORT
+from plait.features.https.model import HTTP_PORT, HTTPS_PORT, PLAIN, BackendProtocol, RouteOptions
 from plait.features.https.proxy.addresses import PROXIES
+from plait.features.https.proxy.certificates import OwnCertificate
 from plait.features.https.settings import ProxySettings
+from plait.features.https.syntax import DEVICES, split_name
 
 Json = dict[str, Any]
 
@@ -22,8 +26,13 @@ ADMIN_HOST = "engine"
 """The header Host of the agent's requests, which Caddy 2.6 checks even on a unix socket."""
 STREAMS_OUTLIVE_RELOAD = "stream_close_delay"
 """A field that Caddy knows since 2.7. Without it, each reload closes all WebSockets."""
+FINDS_CLIENTS = "trusted_proxies_strict"
+"""A field that Caddy knows since 2.8. Without it, a client behind a trusted proxy can forge its address."""
+_ACCESS_LOG = "http.log.access"
 _CHALLENGES_PORT = 8080
 """Caddy answers only its own challenges here, so none is passed on twice. It is not published."""
+_FAIL = {"handle": [{"handler": "static_response", "status_code": "{http.error.status_code}"}]}
+"""An error that a site's own routes don't answer keeps its status."""
 _FORGEABLE = [
     "Forwarded",
     # CGI and WSGI read "_" as "-". Caddy replaces the usual spellings itself.
@@ -42,8 +51,28 @@ class Target(NamedTuple):
         return f"[{self.alias}]:{self.port}" if ":" in self.alias else f"{self.alias}:{self.port}"
 
 
-Sites = Mapping[str, Target]
-"""Targets by host name."""
+class Route(NamedTuple):
+    """`backends`: those that Caddy picks from, instead of the service. `devices`: the admitted aliases."""
+
+    target: Target
+    options: RouteOptions = PLAIN
+    backends: tuple[Target, ...] = ()
+    devices: tuple[str, ...] = ()
+
+    @property
+    def alias(self) -> str:
+        return self.target.alias
+
+
+Sites = Mapping[str, Route]
+"""Routes by NAME or NAME/PATH."""
+
+
+def host_names(sites: Sites) -> list[str]:
+    """Return the names that need a certificate."""
+    return sorted(
+        {host for name, route in sites.items() for host in (split_name(name)[0], *route.options.redirects)}
+    )
 
 
 def idle(settings: ProxySettings) -> Json:
@@ -56,29 +85,124 @@ def idle(settings: ProxySettings) -> Json:
             "roll_keep": 1,
         },
         "encoder": {"format": "json"},
-        "include": ["tls.obtain", "tls.renew"],
+        # The logger that has the CA's reasons has another name in each release.
+        "exclude": ["admin", "http.log", "http.handlers", "http.authentication", "http.stdlib"],
         "level": "ERROR",
     }
+    # Caddy logs each poll of the agent at INFO, and ignores `exclude` there (its pull request 6995).
+    logs: Json = {"default": {"level": "WARN", "exclude": ["admin.api", _ACCESS_LOG]}, "orders": failures}
+    if settings.has_access_log:
+        logs["access"] = {
+            "writer": {"output": "stdout"},
+            "encoder": {"format": "json"},
+            "include": [_ACCESS_LOG],
+        }
     return {
         "admin": {"listen": f"unix/{settings.admin_socket}", "origins": [ADMIN_HOST]},
-        # Caddy logs each poll of the agent at INFO, and ignores `exclude` there (its pull request 6995).
-        "logging": {"logs": {"default": {"level": "WARN", "exclude": ["admin.api"]}, "orders": failures}},
+        "logging": {"logs": logs},
     }
 
 
-def serving(settings: ProxySettings, sites: Sites, *, keeps_streams: bool) -> Json:
-    """Return the configuration that serves these sites."""
-    names = sorted(sites)
-    forwarded = [_for([name], _forward(sites[name], keeps_streams=keeps_streams)) for name in names]
-    to_https = _answer(308) | {"headers": {"Location": ["https://{http.request.host}{http.request.uri}"]}}
-    challenges = {"match": [{"path": ["/.well-known/acme-challenge/*"]}], "handle": _ask_all_proxies()}
-    servers = {
-        "https": _server(HTTPS_PORT, *forwarded) | {"tls_connection_policies": [{}]},
-        "http": _server(HTTP_PORT, challenges, *([_for(names, to_https)] if names else [])),
-        "challenges": _server(_CHALLENGES_PORT),
-    }
-    tls = {"certificates": {"automate": names}, "automation": {"policies": [{"issuers": [_ca(settings)]}]}}
-    return idle(settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
+@dataclass(frozen=True)
+class Configuration:
+    """`fields`: the newer ones that this Caddy knows. `closed`: sites whose own directives it refuses."""
+
+    settings: ProxySettings
+    sites: Sites
+    certificates: Sequence[OwnCertificate] = ()
+    fields: Collection[str] = ()
+    closed: Collection[str] = ()
+
+    def json(self) -> Json:
+        names, routes = host_names(self.sites), list(self._routes())
+        trusted = list(self.settings.trusted_proxies)
+        plain = [{"match": [{"path": ["/.well-known/acme-challenge/*"]}], "handle": _ask_all_proxies()}]
+        public: Json = {"logs": {}} if self.settings.has_access_log else {}
+        if trusted:
+            was_secure = {"remote_ip": {"ranges": trusted}, "header": {"X-Forwarded-Proto": ["https"]}}
+            plain.append(_when(was_secure, _subroute(*routes), _answer(404)))
+        if self._finds_clients:
+            public |= {"trusted_proxies": {"source": "static", "ranges": trusted}, FINDS_CLIENTS: 1}
+        if names:
+            plain.append(_when({"host": names}, _redirect("{http.request.host}")))
+        servers = {
+            "https": _server(HTTPS_PORT, *routes) | public | {"tls_connection_policies": [{}]},
+            "http": _server(HTTP_PORT, *plain) | public,
+            "challenges": _server(_CHALLENGES_PORT),
+        }
+        certificates = {
+            "automate": [name for name in names if not any(own.covers(name) for own in self.certificates)],
+            "load_pem": [{"certificate": own.chain, "key": own.key} for own in self.certificates],
+        }
+        tls = {"certificates": certificates, "automation": {"policies": [{"issuers": [_ca(self.settings)]}]}}
+        return idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
+
+    @property
+    def _finds_clients(self) -> bool:
+        return bool(self.settings.trusted_proxies) and FINDS_CLIENTS in self.fields
+
+    def _routes(self) -> Iterator[Json]:
+        """The reversed order puts each path before those that enclose it."""
+        for name in sorted(self.sites, reverse=True):
+            (host, path), route = split_name(name), self.sites[name]
+            matcher = {"host": [host]} | ({"path": [path, f"{path}/*"]} if path else {})
+            yield _when(matcher, *self._guards(name, route), self._site(name, route))
+            if route.options.redirects:
+                yield _when({"host": list(route.options.redirects)}, _redirect(host))
+
+    def _guards(self, name: str, route: Route) -> Iterator[Json]:
+        if route.options.limits_clients:
+            admitted = list(self._clients(route))
+            yield _subroute(_when({"not": admitted}, _answer(403))) if admitted else _answer(403)
+        if route.options.users:
+            accounts = [
+                dict(zip(("username", "password"), user.split(":"), strict=True))
+                for user in route.options.users
+            ]
+            basic = {"accounts": accounts, "realm": name, "hash": {"algorithm": "bcrypt"}, "hash_cache": {}}
+            yield {"handler": "authentication", "providers": {"http_basic": basic}}
+
+    def _clients(self, route: Route) -> Iterator[Json]:
+        """Yield a matcher for each kind of admitted clients. An old Caddy admits none behind a proxy."""
+        if route.devices:
+            yield {"remote_ip": {"ranges": list(route.devices)}}
+        if prefixes := [client for client in route.options.allow if client != DEVICES]:
+            proxies = {"remote_ip": {"ranges": list(self.settings.trusted_proxies)}}
+            direct = {"remote_ip": {"ranges": prefixes}, "not": [proxies]}
+            yield {"client_ip": {"ranges": prefixes}} if self._finds_clients else direct
+
+    def _site(self, name: str, route: Route) -> Json:
+        host, path = split_name(name)
+        if host in self.closed:
+            return _answer(503)
+        strip = [{"handler": "rewrite", "strip_path_prefix": path}] if path and route.options.strip else []
+        forward = {"handle": [*strip, self._forward(name, route)]}
+        if (custom := self.settings.custom.get(host)) is None:
+            return _subroute(forward)
+        upstream = {"handle": [{"handler": "vars", "upstream": str(route.target)}]}
+        errors = {"errors": {"routes": [*custom.error_routes, _FAIL]}} if custom.error_routes else {}
+        return _subroute(upstream, *custom.routes, forward) | errors
+
+    def _forward(self, name: str, route: Route) -> Json:
+        """While two releases have different ports, half the backends may refuse, and a try takes a second."""
+        client = "{http.vars.client_ip}" if self._finds_clients else "{http.request.remote.host}"
+        headers = {"X-Real-Ip": [client], "Host": ["{http.request.hostport}"]}
+        handler: Json = {
+            "handler": "reverse_proxy",
+            "upstreams": [{"dial": str(target)} for target in route.backends or (route.target,)],
+            "transport": _transport(route.options.backend, split_name(name)[0]),
+            "load_balancing": {"try_duration": "10s"},
+            "headers": {"request": {"set": headers, "delete": _FORGEABLE}},
+            "trusted_proxies": list(self.settings.trusted_proxies),
+        }
+        if len(route.backends) > 1:
+            handler["health_checks"] = {"passive": {"fail_duration": "5s", "max_fails": 2}}
+        if route.options.sticky:
+            cookie = f"plait-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+            handler["load_balancing"]["selection_policy"] = {"policy": "cookie", "name": cookie}
+        if STREAMS_OUTLIVE_RELOAD in self.fields:
+            handler[STREAMS_OUTLIVE_RELOAD] = "24h"
+        return handler
 
 
 def _ca(settings: ProxySettings) -> Json:
@@ -101,26 +225,33 @@ def _server(port: int, *routes: Json) -> Json:
     }
 
 
-def _for(names: list[str], handler: Json) -> Json:
-    return {"match": [{"host": names}], "handle": [handler], "terminal": True}
+def _when(matcher: Json, *handlers: Json) -> Json:
+    return {"match": [matcher], "handle": list(handlers), "terminal": True}
+
+
+def _subroute(*routes: Json) -> Json:
+    return {"handler": "subroute", "routes": list(routes)}
+
+
+def _redirect(host: str) -> Json:
+    return _answer(308) | {"headers": {"Location": [f"https://{host}{{http.request.uri}}"]}}
 
 
 def _answer(status: int) -> Json:
     return {"handler": "static_response", "status_code": status}
 
 
-def _forward(target: Target, *, keeps_streams: bool) -> Json:
+def _transport(protocol: BackendProtocol, host: str) -> Json:
     """The switch balances connections, so one that is kept alive would send requests to a drained backend.
 
-    While two releases have different ports, half of the backends may refuse, and each try takes a second.
+    A backend's certificate is not verified, because the switch already decides who has its address.
     """
-    return {
-        "handler": "reverse_proxy",
-        "upstreams": [{"dial": str(target)}],
-        "transport": {"protocol": "http", "dial_timeout": "2500ms", "keep_alive": {"enabled": False}},
-        "load_balancing": {"try_duration": "10s"},
-        "headers": {"request": {"set": {"X-Real-Ip": ["{http.request.remote.host}"]}, "delete": _FORGEABLE}},
-    } | ({STREAMS_OUTLIVE_RELOAD: "24h"} if keeps_streams else {})
+    transport: Json = {"protocol": "http", "dial_timeout": "2500ms"}
+    if protocol is BackendProtocol.GRPC:
+        return transport | {"versions": ["h2c", "2"]}
+    if protocol is BackendProtocol.HTTPS:
+        transport["tls"] = {"insecure_skip_verify": True, "server_name": host}
+    return transport | {"keep_alive": {"enabled": False}}
 
 
 def _ask_all_proxies() -> list[Json]:

@@ -4,7 +4,7 @@
     arriving   the service --> the port  becomes   alias --> SOURCE
 
 Rule 1: this translation has no state, so it survives any restart, and equal addresses can't be mixed.
-Rule 2: nothing but a service's answers arrives from a network, and the namespace forwards nothing.
+Rule 2: only answers and the requests of devices arrive from a network, and the namespace forwards nothing.
 Rule 3: the port that Caddy dials becomes the service's by DNAT, so a change of it moves only new connections.
 Source: nft(8), "payload statement".
 """
@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from plait.features.https.model import HTTP_PORT, HTTPS_PORT
 from plait.features.https.proxy.addresses import ALIASES, GATEWAY, PUBLIC, SOURCE
 from plait.features.https.proxy.caddy_config import Target
 from plait.model.host_uplink import version_of
@@ -38,13 +39,14 @@ _SETTINGS = {
 
 
 class Upstream(NamedTuple):
-    """A service behind its alias: its address and MAC, and the proxy's interface and address towards it."""
+    """A service, backend or device behind its alias, and the proxy's interface and address towards it."""
 
     alias: str
     address: str
     mac: str
     interface: str
     source: str
+    is_device: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,20 +63,24 @@ class Wiring:
 
     def ruleset(self) -> str:
         """Return the script that replaces the namespace's table of nftables."""
-        leaving, arriving = [], ['iifname "lo" accept']
+        leaving, arriving = list[str](), ['iifname "lo" accept']
         for version, ip in _IP.items():
             arriving.append(f'iifname "{PUBLIC_INTERFACE}" {ip} saddr {ALIASES[version]} drop')
             if own := [each for each in self.upstreams if version_of(each.alias) == version]:
                 sources = ", ".join(f"{each.alias} : {each.source}" for each in own)
                 targets = ", ".join(f"{each.alias} : {each.address}" for each in own)
                 aliases = ", ".join(f'"{each.interface}" . {each.address} : {each.alias}' for each in own)
-                leaving.append(
-                    f"ct mark 1 {ip} saddr set {ip} daddr map {{ {sources} }} "
+                devices = ", ".join(f'"{each.interface}" . {each.address}' for each in own if each.is_device)
+                requests = f"iifname . {ip} saddr {{ {devices} }} tcp dport {{ {HTTP_PORT}, {HTTPS_PORT} }}"
+                leaving += (
+                    f"{condition} {ip} saddr set {ip} daddr map {{ {sources} }} "
                     f"{ip} daddr set {ip} daddr map {{ {targets} }} accept"
+                    for condition in ("ct mark 1", "ct direction reply")
                 )
-                arriving.append(
-                    f"tcp flags & (syn | ack) != syn {ip} saddr set iifname . {ip} saddr map {{ {aliases} }} "
+                arriving += (
+                    f"{condition} {ip} saddr set iifname . {ip} saddr map {{ {aliases} }} "
                     f"{ip} daddr set {SOURCE[version]} accept"
+                    for condition in ("tcp flags & (syn | ack) != syn", *([requests] if devices else ()))
                 )
         leaving.insert(0, f'oifname {{ "lo", "{PUBLIC_INTERFACE}" }} accept')
         arriving.append(f'iifname "{PUBLIC_INTERFACE}" accept')

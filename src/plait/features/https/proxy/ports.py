@@ -9,9 +9,17 @@ from functools import partial
 
 from plait.agent.frontend import Site
 from plait.agent.replica.scope import of_network
-from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, PROXY_NETWORK, PROXY_PROJECT
+from plait.features.https.model import (
+    DEVICES_GROUP,
+    GROUP,
+    HTTP_PORT,
+    HTTPS_PORT,
+    PROXY_NETWORK,
+    PROXY_PROJECT,
+)
 from plait.features.https.proxy.addresses import MAX_PROXIES, PUBLIC
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE
+from plait.features.https.settings import ProxySettings
 from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
 from plait.frontends.engines.provisioning import give_up
 from plait.frontends.engines.serving import shortened
@@ -22,7 +30,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.model import checks
-from plait.model.entities import Network
+from plait.model.entities import Network, Port
+from plait.model.policy import Direction, Protocol
 from plait.net import links
 from plait.net.host_uplink.link import versions
 from plait.net.threads import to_its_end
@@ -45,17 +54,28 @@ class ProxyPorts:
         self._namespace = namespace
         self.known: dict[str, Attached] = {}
 
-    async def public(self) -> Attached:
-        """Return the public port once it is up, and has the host's ports 80 and 443."""
+    async def public(self, settings: ProxySettings) -> Attached:
+        """Return the public port once it is up, and has the host's ports for HTTP and HTTPS."""
         if (uplink := await find_host_uplink(self._site.own.records)) is None:
             raise IntentError("the proxy needs the host uplink", "run 'plait host-uplink enable'")
         if (attached := await self._existing(PUBLIC_INTERFACE)) is None:
             attached = self.known[PUBLIC_INTERFACE] = await self._create_public(uplink)
-        published = {
-            each.number for each in (await uses_of(self._site.own.records, attached.port.id)).publications
-        }
-        missing = [PortNumber(each) for each in (HTTP_PORT, HTTPS_PORT) if each not in published]
-        await publish_here(self._site, attached.port, missing, uplink.id)
+        wanted = {(settings.http_port, HTTP_PORT), (settings.https_port, HTTPS_PORT)}
+        uses = await uses_of(self._site.own.records, attached.port.id)
+        present = {(each.number, each.target_port): each.id for each in uses.publications}
+        missing = [
+            PortNumber(number, None if number == target else target)
+            for number, target in sorted(wanted - present.keys())
+        ]
+        try:
+            await publish_here(self._site, attached.port, missing, uplink.id)
+        except Taken as error:
+            remedy = (
+                "free it, or run behind that program with --http-port and --https-port of 'plait proxy setup'"
+            )
+            raise Taken(error.problem, remedy) from None
+        if former := [present[ports] for ports in present.keys() - wanted]:
+            await self._site.nearest(PROXY_PROJECT, attached.port.network).published.unpublish_all(former)
         return attached
 
     async def in_network(self, project: str, id: str) -> Attached:
@@ -80,6 +100,17 @@ class ProxyPorts:
         if (attached := await self._existing(interface)) is None:
             raise NotFound(f"port {spec.name!r} was deleted at once", "wait for the agent to create it again")
         return attached
+
+    async def serve_devices(self, port: Port, names: Collection[str]) -> None:
+        """Let a port answer to the host names that are served to its network's devices."""
+        port = self._site.own.records.port(port.id) or port
+        if names:
+            await self._site.own.ensure(port.project, _create_devices_group)
+        if set(names) != set(port.aliases):
+            groups = (GROUP, DEVICES_GROUP) if names else (GROUP,)
+            await self._site.own.intent(port.project).ports.set(
+                port.id, aliases=tuple(sorted(names)), groups=groups
+            )
 
     async def keep_only(self, interfaces: Collection[str]) -> None:
         """Remove all other ports."""
@@ -136,6 +167,17 @@ class ProxyPorts:
 async def _create_group(intent: Intent) -> None:
     with suppress(Taken):
         await intent.groups.create(GROUP, isolated=True)
+
+
+async def _create_devices_group(intent: Intent) -> None:
+    """Its rules admit any sender, because no group has all devices. The namespace drops the others."""
+    with suppress(Taken):
+        await intent.groups.create(DEVICES_GROUP, isolated=True)
+    for name, number in (("http", HTTP_PORT), ("https", HTTPS_PORT)):
+        with suppress(Taken):
+            await intent.rules.add(
+                DEVICES_GROUP, Direction.INGRESS, name=name, protocol=Protocol.TCP, ports=(number, number)
+            )
 
 
 async def _public_network(intent: Intent, uplink: Network) -> Network:

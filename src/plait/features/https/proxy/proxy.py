@@ -9,9 +9,8 @@ Rule 3: a network that refuses the proxy's port hinders no other.
 """
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from datetime import UTC, datetime
 from functools import partial
 from time import monotonic
@@ -19,23 +18,29 @@ from time import monotonic
 import structlog
 
 from plait.agent.frontend import Site
-from plait.features.https.faults import ORDER_FAILED, ORDERING
-from plait.features.https.model import HttpRoute, host_name, port_of
+from plait.features.devices.model import Device
+from plait.features.devices.records import DEVICE
+from plait.features.https import faults
+from plait.features.https.model import HttpRoute, ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
-from plait.features.https.proxy.caddy_config import Sites, Target
-from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Upstream, Wiring
+from plait.features.https.proxy.caddy_config import Configuration, host_names
+from plait.features.https.proxy.certificates import CertificateFiles, OwnCertificate
+from plait.features.https.proxy.checks import BackendChecks, ReportWriter
+from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Wiring
 from plait.features.https.proxy.ports import ProxyPorts, interface_in
 from plait.features.https.proxy.reloads import Reloads
+from plait.features.https.proxy.sites import SitePlan
 from plait.features.https.records import ROUTE
 from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of
+from plait.features.https.syntax import DEVICES, split_name
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.http import HttpError
 from plait.intent import IntentError
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
-from plait.model.host_uplink import version_of
 from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -54,7 +59,6 @@ FAILURES = (*REFUSALS, namespaces.NamespaceUnusable, OSError)
 CHECK_S, ORDER_CHECK_S = 2.0, 0.5
 """The pause between two checks of Caddy, which reports nothing by itself; and while it orders."""
 CERTIFICATES_CHECK_S = 60.0
-_JOURNAL = "'journalctl -u plait-proxy'"
 
 
 class Proxy:
@@ -68,8 +72,8 @@ class Proxy:
         self._wiring: Wiring | None = None
         self._watched: set[Key] = set()
         """The keys of the view that have the services, and the other proxies."""
-        self._sites: Sites | None = None
-        self._served_ports: Mapping[Target, int] = {}
+        self._plan: SitePlan | None = None
+        self._loader, self._files = caddy.Loader(), CertificateFiles()
         self._reloads = Reloads()
         self._certificates: dict[str, Validity | None] = {}
         self._checked_at = 0.0
@@ -77,7 +81,19 @@ class Proxy:
         self._problems = {"ports": "", "caddy": ""}
         self._wiring_turn, self._caddy_turn = asyncio.Lock(), asyncio.Lock()
         self._store_changed, self._sites_changed = asyncio.Event(), asyncio.Event()
+        self._checks = BackendChecks(self._namespace, self._sites_changed.set)
+        self.report = ReportWriter(site.store)
         site.engine.on_dirty(self._view_changed)
+
+    @property
+    def count(self) -> int:
+        """The number of proxies that this one knows, with itself."""
+        return 0 if self._wiring is None else 1 + len(self._wiring.peers)
+
+    @property
+    def refusals(self) -> dict[str, str]:
+        """By host name, the fault of own directives that Caddy refuses."""
+        return {name: fault.text for name, fault in self._refused().items()}
 
     async def run(self, settings: ProxySettings | None) -> None:
         """Run until cancelled."""
@@ -85,22 +101,35 @@ class Proxy:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._keep_wired())
             group.create_task(self._keep_serving())
-            group.create_task(self._follow_routes())
+            group.create_task(self._follow(ROUTE.prefix))
+            group.create_task(self._follow(DEVICE.prefix))
+            group.create_task(self._checks.run())
+            group.create_task(self.report.run())
 
-    async def prepare(self) -> None:
+    async def prepare(self, settings: ProxySettings) -> None:
         """Return once the proxy has its public port. Raises `FAILURES`."""
+        new = [
+            pair
+            for pair in settings.certificates
+            if self._settings is None or pair not in self._settings.certificates
+        ]
+        for fault in (await to_its_end(partial(CertificateFiles().read, new)))[1]:
+            raise Invalid(fault.text)
         async with self._wiring_turn:
-            await self._wire()
+            await self._wire(settings)
 
     def use(self, settings: ProxySettings) -> None:
         """Serve with these settings from now on."""
         self._settings = settings
+        self._loader = caddy.Loader()
         self._store_changed.set()
 
     async def remove(self) -> None:
         """Remove the ports and the namespace. Raises `FAILURES`."""
         async with self._wiring_turn, self._caddy_turn:
-            self._settings = self._wiring = self._sites = None
+            self._settings = self._wiring = self._plan = None
+            self._checks.want({})
+            self.report.set(self._site.config.host, None)
             self._reloads, self._certificates = Reloads(), {}
             self._site.engine.faults.clear(COMPONENT)
             self._report(ports="", caddy="")
@@ -114,13 +143,15 @@ class Proxy:
     async def check(self) -> None:
         """Give Caddy its configuration if it lacks it, and report the state of Caddy and the certificates."""
         async with self._caddy_turn:
-            if self._settings is not None and self._sites is not None:
-                self._report(caddy=await self._serve(self._settings, self._sites))
+            if self._settings is not None and (plan := self._plan) is not None:
+                self._report(caddy=(problem := await self._serve(self._settings, plan)))
+                if problem:
+                    self._write_report(dict.fromkeys(plan.sites, COMPONENT))
 
     # -- the store and the namespace
 
-    async def _follow_routes(self) -> None:
-        async with aclosing(follow(self._site.own.records, ROUTE.prefix)) as events:
+    async def _follow(self, prefix: str) -> None:
+        async with aclosing(follow(self._site.own.records, prefix)) as events:
             async for _ in events:
                 self._store_changed.set()
 
@@ -140,7 +171,7 @@ class Proxy:
                 self._store_changed.clear()
                 async with self._wiring_turn:
                     try:
-                        problem = "" if self._settings is None else await self._wire()
+                        problem = "" if self._settings is None else await self._wire(self._settings)
                     except FAILURES as error:
                         problem, self._wiring = str(error), None
                         self._ports.known.clear()
@@ -150,69 +181,56 @@ class Proxy:
                 log.log(retry.level, "proxy is not as desired, trying again", reason=problem)
             await self._store_changed.wait()
 
-    async def _wire(self) -> str:
+    async def _wire(self, settings: ProxySettings) -> str:
         """Return the problems of single networks. Raises `FAILURES`."""
         await to_its_end(partial(namespace.create, self._namespace))
         await self._site.engine.gate.opened()
-        self._site.own.replica.keep(COMPONENT, [ROUTE.prefix])
+        self._site.own.replica.keep(COMPONENT, [ROUTE.prefix, DEVICE.prefix])
         await self._site.own.loaded()
         if not self._site.own.replica.has(ROUTE.prefix):
             await self._site.own.replica.complete()
         store = self._site.own.records
-        public = await self._ports.public()
+        public = await self._ports.public(settings)
         ends = {PUBLIC_INTERFACE: public.config.end}
         await self._site.own.loaded()
-        routes = list(readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items))
+        # A record may have its id in place of a name, which is no host name.
+        routes = [
+            each
+            for each in readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items)
+            if each.name != each.id
+        ]
         ids = {each.service for each in routes}
-        self._watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}
-        updating = (each.service for each in routes if each.other_ports)
-        self._watched |= {key for id in updating for key in (Key("backends", id), Key("healths", id))}
+        watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}
+        self._watched |= watched
         services = list(readable(Service, await read_all(store, map(keys.service, ids))))
-        aliases, upstreams, problems = addresses.aliases(services), [], []
+        for_devices = [route for route in routes if DEVICES in route.options.allow]
+        devices = readable(Device, (await store.snapshot(DEVICE.prefix)).items if for_devices else {})
+        own, problems = {}, []
         await self._ports.keep_only({PUBLIC_INTERFACE, *(interface_in(each.network) for each in services)})
-        for service in services:
-            interface, address = interface_in(service.network), addresses.address_of(service)
+        for network, service in {each.network: each for each in services}.items():
+            here = {each.id for each in services if each.network == network}
+            names = [each.name for each in for_devices if each.service in here and each.name == each.host]
             try:
-                attached = await self._ports.in_network(service.project, service.network)
+                attached = await self._ports.in_network(service.project, network)
+                own[network], ends[interface_in(network)] = attached.port, attached.config.end
+                await self._ports.serve_devices(attached.port, names)
             except (IntentError, Invalid, LinkUnusable) as error:
-                problems.append(f"it has no port in the network of service {service.name!r}, {error}")
-                continue
-            ends[interface] = attached.config.end
-            if own := [each for each in attached.port.ips if version_of(each) == version_of(address)]:
-                upstreams.append(Upstream(aliases[service.id], address, service.mac, interface, own[0]))
-            else:
-                problems.append(f"port {attached.port.name!r} has no address to reach {address}: delete it")
-        sites, ports = {}, {}
-        for route, service, target in _targets(routes, services, aliases):
-            sites[route.name] = target
-            if (port := self._port(route, service, self._served_ports.get(target))) is not None:
-                ports[target] = port
-        wiring = Wiring(
-            ends=ends, upstreams=tuple(sorted(upstreams)), peers=self._peers(public.port), ports=ports
+                lack = "serves no devices" if network in own else "has no port"
+                problems.append(f"it {lack} in the network of service {service.name!r}, {error}")
+        lens, former = Lens(self._site.engine.view), {} if self._plan is None else self._plan.ports
+        plan = SitePlan(
+            lens, routes, services, own=own, devices={each.port for each in devices}, former=former
         )
+        self._watched = watched | lens.reads
+        upstreams = tuple(sorted(plan.upstreams.values()))
+        wiring = Wiring(ends=ends, upstreams=upstreams, peers=self._peers(public.port), ports=plan.ports)
         if wiring != self._wiring:
             await to_its_end(partial(namespace.apply, self._namespace, wiring))
             self._wiring = wiring
-        self._sites, self._served_ports = sites, ports
+        self._plan = plan
+        self._checks.want(plan.probes)
         self._sites_changed.set()
-        return "; ".join(problems[:3])
-
-    def _port(self, route: HttpRoute, service: Service, former: int | None) -> int | None:
-        """Return the port of the service that gets a route's requests. `states.py` reports a missing one.
-
-        A route without a port keeps its `former` one when the service gains a second.
-        """
-        lens = Lens(self._site.engine.view)
-        taking = {
-            each.key
-            for each in (lens.backends(service.id) if route.other_ports else ())
-            if not each.is_draining
-            and ((health := lens.backend_health(service.id, each.key)) is None or health.is_alive)
-        }
-        for number in (route.port_among(taking), route.port or former):
-            with suppress(Invalid):
-                return port_of(service, number)
-        return None
+        return "; ".join([*problems, *plan.problems][:3])
 
     def _peers(self, own: Port) -> tuple[str, ...]:
         """Return the addresses of the other proxies."""
@@ -229,21 +247,23 @@ class Proxy:
             pause_s = ORDER_CHECK_S if self._ordering else CHECK_S
             await wait_at_most(self._sites_changed, None if self._settings is None else pause_s)
 
-    async def _serve(self, settings: ProxySettings, wanted: Sites) -> str:
-        """Return Caddy's problem, or "". The problems of certificates are faults of the host."""
-        sites = self._reloads.sites(wanted, self._ordering, monotonic())
+    async def _serve(self, settings: ProxySettings, plan: SitePlan) -> str:
+        """Return Caddy's problem, or "". The problems of sites are faults of the host."""
+        ordering = {name for name in plan.sites if split_name(name)[0] in self._ordering}
+        sites = self._reloads.sites(plan.sites, ordering, monotonic())
+        own, unusable = await to_its_end(partial(self._files.read, settings.certificates))
         try:
-            if await caddy.load(settings, sites):
+            if await self._loader.load(Configuration(settings, sites, own)):
                 log.info("proxy has its configuration", names=len(sites))
                 self._checked_at = 0.0
         except HttpError as error:
-            return f"Caddy refuses its configuration ({caddy.printable(str(error))}): see {_JOURNAL}"
+            return f"Caddy refuses its configuration ({caddy.printable(str(error))}): see {faults.JOURNAL}"
         except OSError:
-            return f"Caddy does not answer: run 'plait proxy setup' again, or see {_JOURNAL}"
+            return f"Caddy does not answer: run 'plait proxy setup' again, or see {faults.JOURNAL}"
         self._reloads.loaded(sites, monotonic())
         if monotonic() - self._checked_at > CERTIFICATES_CHECK_S:
             self._certificates, self._checked_at = {}, monotonic()
-        due = [name for name in sites if not _is_fine(self._certificates.get(name))]
+        due = [name for name in host_names(sites) if not _is_fine(self._certificates.get(name))]
         try:
             probe = partial(caddy.certificates, due)
             self._certificates |= await to_its_end(partial(namespaces.inside, self._namespace, probe))
@@ -254,43 +274,65 @@ class Proxy:
             self._wiring = None
             self._store_changed.set()
             return f"Caddy does not listen in the namespace {self._namespace}: restart it"
-        lacking = [name for name in sorted(wanted) if not _is_fine(self._certificates.get(name))]
+        lacking = [name for name in host_names(plan.sites) if not _is_fine(self._certificates.get(name))]
         reasons = await to_its_end(partial(caddy.failures, settings)) if lacking else {}
         self._ordering = {
             name for name in lacking if name not in reasons and not self._certificates.get(name)
         }
-        faults = self._site.engine.faults
-        texts = (_certificate_problem(name, self._certificates.get(name), reasons) for name in lacking)
-        faults.replace(COMPONENT, map(faults.problem, texts))
+        of_names = {
+            name: _certificate_fault(name, self._certificates.get(name), reasons.get(name), own)
+            for name in lacking
+        }
+        self._report_sites(plan, of_names | self._refused(), unusable)
         return ""
+
+    def _refused(self) -> dict[str, Fault]:
+        return {
+            name: faults.CUSTOM_REFUSED(site=name, reason=reason)
+            for name, reason in self._loader.refused.items()
+        }
+
+    def _report_sites(self, plan: SitePlan, of_names: Mapping[str, Fault], others: Sequence[Fault]) -> None:
+        """Report the faults of host names and of backends, and each route's first."""
+        checked, codes = self._checks.results, {}
+        of_routes = {name: faults.NOT_PICKED(site=name) for name in sorted(plan.unpicked)}
+        of_routes |= {name: fault for name, fault in sorted(checked.items()) if fault}
+        self._site.engine.faults.set(COMPONENT, *others, *of_routes.values(), *of_names.values())
+        for name, route in plan.sites.items():
+            found = (*map(of_names.get, host_names({name: route})), of_routes.get(name))
+            if fault := next(filter(None, found), None):
+                codes[name] = fault.kind.code
+            elif name not in plan.probes:
+                codes[name] = (
+                    fault_kinds.SERVICE_DEAD if route.target in plan.ports else faults.NO_PORT
+                ).code
+            elif name in checked:
+                codes[name] = ""
+        self._write_report(codes)
+
+    def _write_report(self, codes: dict[str, str]) -> None:
+        host = self._site.config.host
+        expiries = {name: int(valid.last.timestamp()) for name, valid in self._certificates.items() if valid}
+        self.report.set(host, ProxyReport(host=host, certificates=expiries, faults=codes))
 
     def _report(self, **problems: str) -> None:
         self._problems |= problems
         self._site.engine.components.set(COMPONENT, "; ".join(filter(None, self._problems.values())) or "ok")
 
 
-def _targets(
-    routes: Sequence[HttpRoute], services: Sequence[Service], aliases: Mapping[str, str]
-) -> Iterator[tuple[HttpRoute, Service, Target]]:
-    """Yield each route of these services with its service, and with the target that Caddy dials."""
-    named: defaultdict[tuple[str, str], dict[str, HttpRoute]] = defaultdict(dict)
-    for route in routes:
-        with suppress(Invalid):
-            named[route.project, route.service][host_name(route.name)] = route
-    for service in services:
-        own = named[service.project, service.id]
-        for name, number in addresses.dialled_ports(own).items():
-            yield own[name], service, Target(aliases[service.id], number)
-
-
 def _is_fine(certificate: Validity | None) -> bool:
     return certificate is not None and not certificate.is_overdue(datetime.now(UTC))
 
 
-def _certificate_problem(name: str, certificate: Validity | None, reasons: Mapping[str, str]) -> Fault:
-    if certificate is None and name not in reasons:
-        return ORDERING(site=name)
+def _certificate_fault(
+    name: str, certificate: Validity | None, reason: str | None, own: Sequence[OwnCertificate]
+) -> Fault:
+    if certificate is None and reason is None:
+        return faults.ORDERING(site=name)
     state = (
         "has no certificate" if certificate is None else f"is valid only until {certificate.last:%F %R} UTC"
     )
-    return ORDER_FAILED(site=name, state=state, reason=reasons.get(name, "it is not renewed"))
+    if file := next((each.file for each in own if each.covers(name)), None):
+        return faults.OWN_EXPIRES(site=name, state=state, file=file)
+    kind = faults.RATE_LIMITED if caddy.RATE_LIMITED in (reason or "") else faults.ORDER_FAILED
+    return kind(site=name, state=state, reason=caddy.printable(reason or "it is not renewed"))

@@ -4,7 +4,7 @@ A reload cancels the orders for certificates that are under way, and in Caddy 2.
 
 Rule 1: a removed site stays while its alias reaches no service, so a container's restart needs no reload.
 Rule 2: a new site waits a moment for the orders that are under way.
-Rule 3: a site that still reaches a service is removed or changed at once.
+Rule 3: a site that still reaches a service is removed or changed at once, and so is a path restricted.
 """
 
 from collections.abc import Set
@@ -33,7 +33,10 @@ class Reloads:
             if now - since < LINGERS_S and self._loaded[name].alias not in in_use
         }
         kept = {**lingering, **wanted}
-        if not self._loaded.items() <= kept.items():
+        is_closing = any(
+            wanted[name].options.is_restricted for name in wanted.keys() - self._loaded.keys() if "/" in name
+        )
+        if is_closing or not self._loaded.items() <= kept.items():
             return wanted
         is_ordering = not ordering.isdisjoint(self._loaded) and now - self._loaded_at < ORDER_TAKES_S
         return self._loaded if is_ordering or len(kept) == len(self._loaded) else wanted
