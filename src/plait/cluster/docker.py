@@ -21,7 +21,7 @@ from plait.cluster.steps import Say, Step
 from plait.intent.errors import counted
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import dockerd, host_dns
-from plait.net.host_uplink.docker_dns import DAEMON_JSON
+from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, with_resolver
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
@@ -29,13 +29,6 @@ _SOCKET = Path("/run/docker.sock")
 NO_SNAP = "Plait does not support Docker's snap: install docker-ce or docker.io instead"
 _TIMEOUT_S = 10
 _BY_HAND = "restart Docker, for example with 'systemctl restart docker'"
-
-
-class _Record(msgspec.Struct, frozen=True):
-    """The configuration's text before Plait changed it (None: no file), and the servers that Plait wrote."""
-
-    before: str | None
-    dns: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,13 +44,20 @@ class Configuration:
     def add_resolver(self) -> bool:
         """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
         text, before = self._text(), self.servers()
-        others = [each for each in before if each not in RESOLVERS and _answers_containers(each)]
+        former = read_record(self.file)
+        others = [each for each in former.in_order(before) if _answers_containers(each)]
         others = others or [each for each in host_dns.of_containers() if each not in RESOLVERS]
-        wanted = [*RESOLVERS, *others]
+        if LINK_LOCAL_V4 not in before or not self._is_changed():
+            record = with_resolver(text, others)
+        elif before == former.dns:
+            record = with_resolver(former.before, others)
+        else:  # The operator has edited the list, whose order then stays.
+            record, others = None, sorted(others, key=lambda each: each == former.first)
+        wanted = [*RESOLVERS, *others] if record is None else record.dns
         if wanted == before:
             return False
-        if LINK_LOCAL_V4 not in before or not self._is_changed():
-            _replace(self._record_file, msgspec.json.encode(_Record(text, wanted)).decode(), mode=0o600)
+        if record is not None:
+            _replace(self._record_file, msgspec.json.encode(record).decode(), mode=0o600)
         _replace(self.file, _as_text({**self._parsed(text), "dns": wanted}))
         return True
 
@@ -72,12 +72,12 @@ class Configuration:
         """Undo `add_resolver`, and keep the operator's later changes; return whether the file changed."""
         if not self._is_changed():
             return False
-        text, record = self._text(), self._record()
+        text, record = self._text(), read_record(self.file)
         settings, former = self._parsed(text), self._parsed(record.before)
         if settings.get("dns") == record.dns:
             servers = former.get("dns")
         else:
-            servers = [each for each in self.servers() if each not in RESOLVERS] or None
+            servers = record.in_order(self.servers()) or None
         wanted = {**settings, "dns": servers}
         if servers is None:
             del wanted["dns"]
@@ -93,13 +93,7 @@ class Configuration:
 
     @property
     def _record_file(self) -> Path:
-        return self.file.with_name(f"{self.file.name}.before-plait")
-
-    def _record(self) -> _Record:
-        try:
-            return msgspec.json.decode(self._record_file.read_bytes(), type=_Record)
-        except (OSError, msgspec.DecodeError):
-            return _Record(None, [])
+        return record_file(self.file)
 
     def _text(self) -> str | None:
         try:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from plait.model.host_address import RESOLVERS
+from plait.net.host_uplink import docker_dns
 
 
 def test_setup_puts_plait_s_resolver_first_and_keeps_the_rest(plait, tmp_path: Path) -> None:
@@ -104,3 +105,22 @@ def test_setup_keeps_a_link_and_shows_no_secret_to_other_users(plait, tmp_path: 
     plait.ok("docker", "setup", "--file", str(file))
     assert file.is_symlink()
     assert {each.stat().st_mode & 0o777 for each in tmp_path.glob("*.json*")} == {0o600}
+
+
+@pytest.mark.parametrize("is_chosen", [True, False])
+def test_setup_keeps_the_first_server_first_and_the_second_within_reach(
+    plait, tmp_path: Path, monkeypatch, is_chosen: bool
+) -> None:
+    first, second = servers = "192.0.2.1", "192.0.2.2"
+    monkeypatch.setattr("plait.net.host_dns.of_containers", lambda: servers)
+    file = tmp_path / "daemon.json"
+    file.write_text(json.dumps({"dns": servers if is_chosen else []}))
+    for _ in range(3):
+        assert docker_dns.chosen_servers(file) == (servers if is_chosen else ())
+        plait.ok("docker", "setup", "--file", str(file))
+        assert (docker_dns.next_server(file), json.loads(file.read_text())["dns"][2]) == (first, second)
+    file.write_text(file.read_text().replace(second, "192.0.2.3"))
+    plait.ok("docker", "setup", "--file", str(file))
+    assert docker_dns.chosen_servers(file) == (first, "192.0.2.3")
+    plait.ok("docker", "setup", "--undo", "--file", str(file))
+    assert json.loads(file.read_text()) == {"dns": [first, "192.0.2.3"]}

@@ -114,7 +114,8 @@ class ServiceOptions:
         Option(
             "The addresses of the upstream DNS servers for names outside `dns_zone`. The resolver tries "
             "them in this order when one fails or does not answer.",
-            automatic="those in /etc/resolv.conf, with its options",
+            automatic="with `docker`, your own in Docker's daemon.json; else those in /etc/resolv.conf, "
+            "with its options",
         ),
     ] = ()
     docker: Annotated[

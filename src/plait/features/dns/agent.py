@@ -32,6 +32,7 @@ from plait.features.dns.supervisor import ResolverSupervisor, end_resolver
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.punt import Punt
 from plait.net import host_dns
+from plait.net.host_uplink import docker_dns
 from plait.tasks import until_one_ends
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.openflow.actions import output
@@ -98,7 +99,9 @@ def settings_of(config: Config) -> Settings:
     zone = config.dns_zone.lower()
     if config.dns_upstreams:
         return Settings(zone, config.dns_ttl_s, config.dns_upstreams)
-    return Settings(zone, config.dns_ttl_s, *host_dns.of_host())
+    servers, options = host_dns.of_host()
+    of_docker = docker_dns.chosen_servers() if config.docker else ()
+    return Settings(zone, config.dns_ttl_s, of_docker or servers, options)
 
 
 class InProcessResolver(Part):

@@ -1,25 +1,91 @@
-"""The DNS server for Docker's containers that are in no network of Plait.
+"""Docker's own DNS servers, which answer the names outside Plait as they did before `plait docker setup`.
 
-`plait docker setup` makes Plait's resolver the first server of all containers. Those on Docker's bridges or
-in the host's network can't reach it, and glibc would wait 5 s for each name. So the host translates their
-queries to the server that Docker lists next. A `reject` would not do, because ICMP errors are rate-limited.
+That command makes Plait's resolver the first server of all containers. Those on Docker's bridges or in the
+host's network can't reach it, and glibc would wait 5 s for each name. So the host translates their queries to
+Docker's former first server. A `reject` would not do, because ICMP errors are rate-limited.
+
+Docker, glibc and musl ask only three servers, and Plait's resolver has two addresses. The first stands
+for the former first server, so that one moves to the end of the list, and the second one stays the fallback.
 """
 
 import json
+from collections.abc import Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address
+from ipaddress import ip_address
 from pathlib import Path
 
-from plait.model.host_address import LINK_LOCAL_V4
+import msgspec
+
+from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 
 DAEMON_JSON = Path("/etc/docker/daemon.json")
 
 
+class SetupRecord(msgspec.Struct, frozen=True):
+    """The configuration's text before Plait changed it (None: no file), and the servers that Plait wrote.
+
+    `first`: the server that was moved to the end of them, if any.
+    """
+
+    before: str | None
+    dns: list[str]
+    first: str | None = None
+
+    def in_order(self, listed: Sequence[str]) -> list[str]:
+        """Return the listed servers but Plait's, in the order in which they are to be asked."""
+        return sorted((each for each in listed if each not in RESOLVERS), key=lambda each: each != self.first)
+
+
+def with_resolver(before: str | None, others: Sequence[str]) -> SetupRecord:
+    """Return the record that puts Plait's resolver before other servers."""
+    if len(others) > 1 and ":" not in others[0]:
+        return SetupRecord(before, [*RESOLVERS, *others[1:], others[0]], first=others[0])
+    return SetupRecord(before, [*RESOLVERS, *others])
+
+
+def record_file(file: Path) -> Path:
+    return file.with_name(f"{file.name}.before-plait")
+
+
+def read_record(file: Path) -> SetupRecord:
+    """Return the record of a configuration; an empty one if there is none."""
+    try:
+        return msgspec.json.decode(record_file(file).read_bytes(), type=SetupRecord)
+    except (OSError, msgspec.DecodeError):
+        return SetupRecord(None, [])
+
+
 def next_server(file: Path = DAEMON_JSON) -> str | None:
     """Return the first IPv4 server behind Plait's resolver; None if Docker has none, or not that resolver."""
-    with suppress(OSError, ValueError, LookupError, TypeError):
-        first, *others = json.loads(file.read_bytes())["dns"]
-        for each in others if first == LINK_LOCAL_V4 else ():
+    listed = _listed(_text(file))
+    others = read_record(file).in_order(listed) if listed[:1] == [LINK_LOCAL_V4] else []
+    return next((each for each in others if ":" not in each), None)
+
+
+def chosen_servers(file: Path = DAEMON_JSON) -> tuple[str, ...]:
+    """Return the servers that the operator has given Docker; none if Plait has only copied the host's."""
+    listed, record = _listed(_text(file)), read_record(file)
+    if listed == record.dns:
+        listed = _listed(record.before or "")
+    elif record.dns:
+        return tuple(record.in_order(listed))
+    # Early versions kept no record of their copies, which may be stale by now.
+    return () if LINK_LOCAL_V4 in listed else tuple(listed)
+
+
+def _text(file: Path) -> str:
+    try:
+        return file.read_text(errors="replace")
+    except OSError:
+        return ""
+
+
+def _listed(text: str) -> list[str]:
+    """Return the valid addresses in a configuration's `dns`."""
+    found = []
+    with suppress(ValueError, LookupError, TypeError):
+        for each in map(str, json.loads(text)["dns"]):
             with suppress(ValueError):
-                return str(IPv4Address(str(each)))
-    return None
+                ip_address(each)
+                found.append(each)
+    return found
