@@ -3,10 +3,11 @@
 import hashlib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from plait.compose.project import OVERRIDE, ComposeNetwork, ComposeProject
+from plait.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
+from plait.frontends.engines.options import read as read_options
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.host_address import RESOLVERS, any_resolver
@@ -15,6 +16,12 @@ _DRIVER = "plait"
 _NAME_OPTION = "plait.network"
 _BRIDGE_NAME = "com.docker.network.bridge.name"
 """The one option that is dropped. Others may restrict traffic, so Plait's driver accepts or refuses them."""
+_REFUSED_POOL_KEYS = {
+    "ip_range": "remove it, and keep fixed addresses free with 'plait subnet set --pool'",
+    "aux_addresses": "remove them, and reserve each with 'plait port create --address'",
+}
+_ELSEWHERE = (f"profiles: {OVERRIDE} [plait-elsewhere]", "scale: 0", "deploy: {replicas: 0}")
+"""A service of another host. The profile keeps its image away, and the scale holds if a command names it."""
 _LONGEST_STEM = 54
 _PLAIN = re.compile(
     r"(?!(?i:y|n|yes|no|on|off|true|false|null)\Z)[A-Za-z][A-Za-z0-9_.-]*|\d+(\.\d+){3}", re.ASCII
@@ -24,14 +31,18 @@ _PLAIN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class OverrideFile:
-    """The file's lines, and a line for each thing that is not moved."""
+    """The file's lines, a line for each thing that is not moved, and one for each that the driver refuses."""
 
     lines: tuple[str, ...]
     remarks: tuple[str, ...]
+    refusals: tuple[str, ...]
 
 
-def override_of(project: ComposeProject) -> OverrideFile:
-    """Return the override file. Raises Invalid if no network can be moved."""
+def override_of(project: ComposeProject, here: Collection[str] | None = None) -> OverrideFile:
+    """Return the override file. Raises Invalid if no network can be moved.
+
+    With `here`, it is the file of one host: only these services run, and need no resolver in daemon.json.
+    """
     stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
     moved = {key: network for key, network in project.networks.items() if key not in stays}
     remarks = [f"network {key!r} stays as it is, because {reason}" for key, reason in stays.items()]
@@ -44,9 +55,12 @@ def override_of(project: ComposeProject) -> OverrideFile:
         if _BRIDGE_NAME in network.options
     ]
     networks = [line for key, network in moved.items() for line in _network_lines(key, network)]
-    services = list(_service_lines(project, moved))
+    services = list(_service_lines(project, moved, here))
+    refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
     return OverrideFile(
-        ("networks:", *networks, *(["services:", *services] if services else [])), tuple(remarks)
+        ("networks:", *networks, *(["services:", *services] if services else [])),
+        tuple(remarks),
+        tuple(refusals),
     )
 
 
@@ -69,6 +83,15 @@ def _obstacle(network: ComposeNetwork) -> str | None:
     return None
 
 
+def _refusals(network: ComposeNetwork) -> Iterator[str]:
+    for key in sorted(network.pool_keys.intersection(_REFUSED_POOL_KEYS)):
+        yield f"Plait's driver takes no {key}: {_REFUSED_POOL_KEYS[key]}"
+    try:
+        read_options({name: value for name, value in network.options.items() if "$" not in value})
+    except Invalid as error:
+        yield str(error)
+
+
 def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
     options = {_NAME_OPTION: network.options.get(_NAME_OPTION) or plait_name(network.name)}
     tag = ""
@@ -82,15 +105,24 @@ def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
     yield f"    ipam: {{driver: {_DRIVER}}}"
 
 
-def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork]) -> Iterator[str]:
-    """A service's own DNS servers replace Docker's, and know no container of another host."""
+def _service_lines(
+    project: ComposeProject, moved: Mapping[str, ComposeNetwork], here: Collection[str] | None
+) -> Iterator[str]:
     for key, service in project.services.items():
+        lines = []
         networks = [moved[each] for each in service.networks if each in moved]
-        if any(service.dns.values()) and networks:
+        # A service's own DNS servers replace Docker's, and know no container of another host.
+        if networks and (any(service.dns.values()) if here is None else key in here):
             ours = any_resolver(version=4 if any(each.has_ipv4 for each in networks) else 6)
             own = (written for written, address in service.dns.items() if address not in RESOLVERS)
+            lines.append(f"dns: {OVERRIDE} [{', '.join(map(_scalar, (ours, *own)))}]")
+        if here is not None and key not in here:
+            lines += _ELSEWHERE
+        elif here is not None and (remote := [each for each in service.depends_on if each not in here]):
+            lines.append(f"depends_on: {{{', '.join(f'{_scalar(each)}: {RESET} null' for each in remote)}}}")
+        if lines:
             yield f"  {_scalar(key)}:"
-            yield f"    dns: {OVERRIDE} [{', '.join(map(_scalar, (ours, *own)))}]"
+            yield from (f"    {line}" for line in lines)
 
 
 def _scalar(text: str) -> str:

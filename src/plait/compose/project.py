@@ -26,7 +26,10 @@ RESET, OVERRIDE = "!reset", "!override"
 
 @dataclass(frozen=True, slots=True)
 class ComposeNetwork:
-    """`name` is the one in Docker. A driver is "" if the files name none."""
+    """`name` is the one in Docker. A driver is "" if the files name none.
+
+    `pool_keys`: the keys in the entries of `ipam.config`.
+    """
 
     name: str
     is_external: bool
@@ -34,6 +37,7 @@ class ComposeNetwork:
     ipam_driver: str
     options: Mapping[str, str]
     has_ipv4: bool
+    pool_keys: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,7 @@ class ComposeService:
 
     networks: tuple[str, ...]
     dns: Mapping[str, str]
+    depends_on: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +223,7 @@ class _ProjectReader:
             _fields(network).get(each, _NOTHING)
             for each in ("name", "driver", "ipam", "driver_opts", "external")
         )
+        pools = _fields(ipam).get("config", _NOTHING).value
         return ComposeNetwork(
             name=self._value(name) or default_name,
             is_external=isinstance(external.value, dict) or _TRUTHS.get(self._value(external).lower(), False),
@@ -225,6 +231,9 @@ class _ProjectReader:
             ipam_driver=self._value(_fields(ipam).get("driver", _NOTHING)),
             options={key: _written(node) for key, node in _fields(options).items()},
             has_ipv4=_TRUTHS.get(self._value(_fields(network).get("enable_ipv4", _NOTHING)).lower(), True),
+            pool_keys=frozenset(
+                key for pool in (pools if isinstance(pools, list) else ()) for key in _fields(pool)
+            ),
         )
 
 

@@ -9,7 +9,7 @@ out of the lab.
 
 import json
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler
@@ -51,15 +51,15 @@ class Servers:
     `ca.records` is the public DNS. `payers`: the source address of each request to the payment provider.
     """
 
-    def __init__(self, lab: Lab, ca: Pebble, payers: list[str]) -> None:
+    def __init__(self, lab: Lab, ca: Pebble, payers: list[str], docker_dns: Sequence[str]) -> None:
         self.lab, self.ca, self.payers = lab, ca, payers
         self.browser = Browser(lab, ca)
         ca.records |= {HOST_NAME: lab.host("h1").address, PAYMENT_NAME: FAR_V4}
-        lab.start_agents(**AGENT_OPTIONS)
+        lab.start_agents(timeout_s=120, **AGENT_OPTIONS)
         for host in lab.hosts.values():
             # Docker sets this policy on a host that did not forward before.
             host.run("iptables", "--wait", "-P", "FORWARD", "DROP")
-            Engine(host).configuration.write_text(json.dumps({"dns": [*RESOLVERS, FAR_V4]}))
+            Engine(host).configuration.write_text(json.dumps({"dns": docker_dns}))
         self.engines = start_engines(lab.hosts.values(), AS_INSTALLED)
         self.proxy = LabProxy(lab.host("h1"), ca)
         self.proxy.set_up()
@@ -175,7 +175,7 @@ def container_of(service: str) -> str:
 
 
 @contextmanager
-def rented_servers() -> Iterator[Servers]:
+def rented_servers(docker_dns: Sequence[str] = (*RESOLVERS, FAR_V4)) -> Iterator[Servers]:
     """Yield two hosts with one public address each, in a new lab."""
     try:
         require("dockerd", "docker", "caddy", "pebble", "openssl")
@@ -188,7 +188,7 @@ def rented_servers() -> Iterator[Servers]:
         Pebble(lab).running() as ca,
         _payment_provider(lab) as payers,
     ):
-        yield Servers(lab, ca, payers)
+        yield Servers(lab, ca, payers, docker_dns)
 
 
 @contextmanager

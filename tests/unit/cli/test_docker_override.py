@@ -48,6 +48,14 @@ def write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Write:
     return lambda text, name="compose.yaml": Path(name).write_text(text)
 
 
+def printed(plait, *options: str) -> str:
+    """Return the file of a command whose only remark is the line for `.env`."""
+    done = plait("docker", "override", *options)
+    (task,) = done.err.splitlines()
+    assert (done.code, task.partition("=")[0]) == (0, "to do: add to .env: COMPOSE_FILE")
+    return done.out
+
+
 def test_the_file_moves_bridges_and_names_all_that_stays(plait, write: Write) -> None:
     write(SHOP)
     done = plait("docker", "override")
@@ -70,7 +78,19 @@ services:
     dns: !override [169.254.169.253, "${DNS:-192.0.2.53}"]
 """,
     )
-    assert [line.split("'")[1] for line in done.err.splitlines()] == ["proxy", "lan", "back"]
+    *remarks, refusal, _ = done.err.splitlines()
+    assert [line.split("'")[1] for line in remarks] == ["proxy", "lan", "back"]
+    assert refusal.startswith(
+        "warning: network 'back' can't be moved: option com.docker.network.bridge.enable_icc"
+    )
+
+
+def test_the_remarks_name_a_refused_range_and_all_files(plait, write: Write) -> None:
+    write(ONE)
+    write("networks: {default: {ipam: {config: [{ip_range: 10.9.0.0/25}]}}}", "compose.override.yaml")
+    refusal, task = plait("docker", "override").err.splitlines()
+    assert "takes no ip_range" in refusal
+    assert task.endswith(" COMPOSE_FILE=compose.yaml:compose.override.yaml:compose.plait.yaml")
 
 
 def test_a_service_in_networks_of_ipv6_alone_gets_the_resolver_of_ipv6(plait, write: Write) -> None:
@@ -87,20 +107,20 @@ def test_its_own_output_among_the_files_changes_nothing(plait, write: Write) -> 
 
 def test_a_name_that_the_files_give_plait_stays(plait, write: Write) -> None:
     write(ONE + "networks: {default: {driver: plait, driver_opts: {plait.network: shared}}}")
-    assert "{plait.network: shared}" in plait.ok("docker", "override").out
+    assert "{plait.network: shared}" in printed(plait)
 
 
 def test_the_printed_command_has_the_options_that_were_given(plait, write: Write) -> None:
     write(ONE, "a b.yaml")
     write("", "prod.env")
     options = ["--project-name", "live", "--env-file", "prod.env", "-f", "a b.yaml"]
-    command = plait.ok("docker", "override", *options).out.splitlines()[1]
+    command = printed(plait, *options).splitlines()[1]
     assert shlex.split(command[1:])[2:-4] == options
 
 
 def test_a_project_is_read_from_standard_input(plait, write: Write, monkeypatch) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"name: piped\n{ONE}".encode())))
-    assert "{plait.network: piped_default}" in plait.ok("docker", "override", "-f", "-").out
+    assert "{plait.network: piped_default}" in printed(plait, "-f", "-")
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import os
 import shlex
+from functools import partial
 from pathlib import Path
 
 import click
@@ -14,6 +15,17 @@ from plait.operations.operation import examples
 from plait.operations.results import detailed
 
 _OVERRIDE = "compose.plait.yaml"
+
+_project_name = click.option(
+    "--project-name", metavar="NAME", help="The project's name in Compose [default: as in Compose]."
+)
+_env_files = click.option(
+    "--env-file",
+    "env_files",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    help="A file with variables (repeatable) [default: .env].",
+)
 
 
 @click.group()
@@ -61,6 +73,69 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     session.send(detailed({"file": str(file), "dns": servers, "to do": left or "-"}))
 
 
+@local_command("plait docker move", "plait docker move api worker", "plait docker move --undo", group=docker)
+@click.argument("services", nargs=-1)
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    multiple=True,
+    help="A file of the project (repeatable) [default: as in Compose].",
+)
+@_project_name
+@_env_files
+@click.option("--all", "runs_all", is_flag=True, help="Run all services here, even if other hosts run them.")
+@click.option("--undo", is_flag=True, help="Move the project back to Docker's bridges.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
+def move(
+    session: Session,
+    services: tuple[str, ...],
+    files: tuple[Path, ...],
+    project_name: str | None,
+    env_files: tuple[Path, ...],
+    runs_all: bool,
+    undo: bool,
+    is_dry: bool,
+) -> None:
+    """Move the Compose project of this folder to Plait, and start it.
+
+    With SERVICES, this host runs only these, and finds the others on other hosts. Without them it runs those
+    of its last move, or else all.
+
+    The command checks the project before it stops anything, and recreates the containers with their volumes.
+    It writes compose.plait.yaml and names that file in .env, so that 'docker compose up -d' keeps the project
+    on Plait. If the project does not start, it is moved back.
+    """
+    from plait.compose.folder import find_folder
+    from plait.compose.moving import Mover
+    from plait.compose.obstacles import check_cluster
+
+    if bool(services) + runs_all + undo > 1:
+        raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
+    if session.project_option:
+        raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
+    folder = find_folder(files, env_files, project_name, os.environ)
+    mover = Mover(folder, remark)
+    if undo:
+        plan = mover.plan_return()
+    else:
+        named = services if services or runs_all else None
+        plan = mover.plan_move(named, lambda config: session.run(partial(check_cluster, config)))
+    for each in plan.warnings:
+        session.warn(each)
+    if not is_dry:
+        mover.carry_out(plan)
+    if files and not undo:
+        session.warn(
+            f"with -f, Compose leaves Plait unless you add '-f {os.path.relpath(folder.override)}': "
+            f"from now on, run: {folder.start_command()}"
+        )
+    elsewhere = sorted(mover.config.services.keys() - plan.here)
+    found = {"name": mover.config.name, "driver": "bridge" if undo else "plait"}
+    session.send(detailed({**found, "here": sorted(plan.started), "elsewhere": elsewhere}))
+
+
 @docker.command(
     epilog=examples(
         "plait docker override > compose.plait.yaml",
@@ -75,21 +150,13 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     multiple=True,
     help="A file of the project, - for standard input (repeatable) [default: as in Compose].",
 )
-@click.option(
-    "--project-name", metavar="NAME", help="The project's name in Compose [default: as in Compose]."
-)
-@click.option(
-    "--env-file",
-    "env_files",
-    type=click.Path(path_type=Path),
-    multiple=True,
-    help="A file with variables (repeatable) [default: .env].",
-)
+@_project_name
+@_env_files
 def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple[Path, ...]) -> None:
     """Print an override file that moves a Compose project from Docker's bridges to Plait.
 
     Hosts that run the project with this file share its networks. The comment at its top has the command that
-    uses it.
+    uses it. 'plait docker move' does the whole move instead.
     """
     from plait.compose.files import STANDARD_INPUT, find
     from plait.compose.override import override_of
@@ -98,13 +165,15 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     sources = find(files, env_files, os.environ)
     project = read(sources, project_name)
     moved = override_of(project)
-    for each in moved.remarks:
+    for each in (*moved.remarks, *(f"warning: {refusal}" for refusal in moved.refusals)):
         remark(each)
+    named = ["YOUR_FILES" if file == STANDARD_INPUT else str(file) for file in sources.files]
+    remark(f"to do: add to .env: COMPOSE_FILE={shlex.quote(':'.join(dict.fromkeys((*named, _OVERRIDE))))}")
     options = ["--project-name", project_name] if project_name else []
     for file in env_files:
         options += ["--env-file", str(file)]
-    for file in sources.files:
-        options += ["-f", "compose.yaml" if file == STANDARD_INPUT else str(file)]
+    for name in named:
+        options += ["-f", name]
     command = shlex.join(("docker", "compose", *options, "-f", _OVERRIDE, "up", "-d"))
     click.echo(f"# Moves the Compose project {project.name} to Plait. After 'docker compose down':")
     click.echo(f"#   {printable(command)}")
