@@ -4,7 +4,7 @@
 # targets call sudo.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs site lock wheel deb clean
+.PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
 .PHONY: quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
@@ -71,8 +71,8 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: deb ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers, shapes or virtual: one kind)
-	for kind in $(or $(KIND),containers shapes virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) scripts/machines || exit; done
+machines: deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=containers, shapes, release, virtual or arm64: one kind)
+	for kind in $(or $(KIND),containers shapes release virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) scripts/machines || exit; done
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
 	@scripts/setup $(LAB_TESTS) bgp docker
@@ -101,16 +101,26 @@ lock: ## Lock dependencies again after a change in pyproject.toml (LOCK=--upgrad
 
 wheel: ## Build dist/plait-*.whl and plait_kubernetes-*.whl for real hosts
 	@scripts/setup plait
+	@rm -f dist/plait-*.whl dist/plait_kubernetes-*.whl
 	$(BIN)/pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist . ./kubernetes
 	@ls dist/*.whl
 
 deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: it needs no network to install
-	@scripts/setup strip:binutils
 	@scripts/deb
+
+release: ## Build dist/release: packages for amd64 and arm64, wheels, install.sh, checksums, a signed apt repository
+	@scripts/setup gpg:gpg gpg-agent:gpg-agent apt-ftparchive:apt-utils
+	@scripts/release
 
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
 	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
 	$(AS_ROOT) find src tests bench kubernetes openstack -name __pycache__ -type d -exec rm -rf {} +
+
+# Check the installer, the scripts of a release and the workflows. Debian has no actionlint, so install it first.
+workflows:
+	@scripts/setup shellcheck:shellcheck
+	shellcheck --external-sources packaging/install.sh scripts/deb scripts/release
+	actionlint
 
 # -- The parts of `make matrix`. Each fetches what it needs.
 

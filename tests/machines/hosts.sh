@@ -13,6 +13,19 @@ pack_site() { # The pages of far.example, and an image that serves the same. It 
     tar rf "$place/image.tar" -C "$place/site" large cgi-bin
 }
 
+pack_shop() { # The reference application, with its images and the commands that import them.
+    cp -r examples/shop "$place"
+    cp .venv/bin/docker-compose "$place/shop"
+    .venv/bin/python - "$place/shop" >"$place/shop/imports" <<'END'
+import os, pathlib, shlex, sys
+from tests.lab.reference.images import imports
+os.chdir(sys.argv[1])
+for arguments in imports(pathlib.Path()):
+    print("docker", shlex.join(arguments))
+END
+    echo PAYMENT_URL=http://far.example/large >"$place/shop/.env"
+}
+
 prepare() { # $1: host, $2: its root
     echo "$1" >"$2/etc/hostname"
     printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$2/etc/hosts"

@@ -126,17 +126,8 @@ build_with_docker() { # $1: release
     recipe >"$root.ready"
 }
 
-pack_shop() { # The reference application, with its images and the commands that import them.
-    cp -r examples/shop "$place"
-    cp .venv/bin/docker-compose "$place/shop"
-    .venv/bin/python - "$place/shop" >"$place/shop/imports" <<'END'
-import os, pathlib, shlex, sys
-from tests.lab.reference.images import imports
-os.chdir(sys.argv[1])
-for arguments in imports(pathlib.Path()):
-    print("docker", shlex.join(arguments))
-END
-    echo PAYMENT_URL=http://far.example/large >"$place/shop/.env"
+pack_light_shop() {
+    pack_shop
     sed -i '/labels:/d; /plait.http:/d' "$place/shop/compose.yaml" # No host has a proxy.
     # Five hosts share this machine's processors.
     sed -i 's/interval: 2s/interval: 15s/; s/timeout: 5s/timeout: 30s/' "$place/shop/compose.yaml"
@@ -144,7 +135,7 @@ END
 
 create() { # $1: host
     local release=bookworm
-    [ "$1" != h1 ] || { lay_routers; pack_shop; }
+    [ "$1" != h1 ] || { lay_routers; pack_light_shop; }
     [ "$1" != h4 ] || release=trixie
     in_turn build_with_docker $release
     cp -a "$cache/$release-docker" "$place/$1"

@@ -8,6 +8,9 @@ inside() { # $1: root; run a command in it
         env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive LANG=C.UTF-8 "${@:2}"
 }
 
+# shellcheck disable=SC2016
+debian_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p; }
+
 # All that a trial, a page or Plait installs.
 offered="docker.io etcd-server etcd-client wireguard-tools openvswitch-switch python3 libbpf1 iproute2 ethtool nftables
     wireguard-go jq curl faketime ufw firewalld network-manager systemd-resolved conntrack"

@@ -46,18 +46,22 @@ create() { # $1: host
     plug_in "$1" "$([ "$1" = h3 ] && echo home || echo switch)"
 }
 
-power_on() { # $1: host
-    local boot began now tsc=
-    boot=$cache/$(release_of "$1")-bootable/boot
+slow_time() { # Print the time of the machines' clocks. The first call builds their clock, which starts then.
+    local began
     [ -e "$place/slow_clock.so" ] || gcc -O2 -shared -fPIC -o "$place/slow_clock.so" tests/machines/slow_clock.c
     began=$(stat -c %Y "$place/slow_clock.so")
-    now=$((began + ($(date +%s) - began) / slower))
+    date -u -d "@$((began + ($(date +%s) - began) / slower))" +%FT%T
+}
+
+power_on() { # $1: host
+    local boot tsc=
+    boot=$cache/$(release_of "$1")-bootable/boot
     # The guest reads this machine's TSC, which the slow clock does not reach.
     [ "$slower" = 1 ] || tsc=$(awk -v slower="$slower" '/cpu MHz/ {
         printf "tsc=reliable tsc_early_khz=%.0f", $4 * 1000 * slower; exit }' /proc/cpuinfo)
     in_background "$1" ip netns exec "$wire" env SLOWER="$slower" LD_PRELOAD="$place/slow_clock.so" \
         qemu-system-x86_64 "${processor[@]}" -m 2G -nodefaults -no-user-config -display none \
-        -serial "file:$place/$1.console" -rtc "clock=vm,base=$(date -u -d "@$now" +%FT%T)" \
+        -serial "file:$place/$1.console" -rtc "clock=vm,base=$(slow_time)" \
         -netdev "tap,id=nic,ifname=$1,script=no,downscript=no" \
         -device "virtio-net-pci,addr=3,netdev=nic,romfile=,mac=$(mac_of "$1")" \
         -drive "file=$place/$1.disk,format=raw,if=virtio,cache=unsafe" -device virtio-rng-pci \

@@ -42,6 +42,9 @@ Print only names.
 .B {DEFAULT_FILE}
 Options of this host's agent, and where the command finds the store: see
 .BR plait.toml (5).
+.TP
+.B /usr/share/doc/plait/docs
+The manual, whose pages the messages name.
 .SH EXIT STATUS
 0 done; 1 refused or failed; 2 wrong usage; 3
 .B status

@@ -1,8 +1,12 @@
 """systemd services and their packages. Each function raises MachineError with a one-line message."""
 
+import os
 import pwd
+import re
 import shutil
 import subprocess
+import sys
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,6 +21,12 @@ RENEWAL_RUN = "plait-renew.service"
 ETCD = "plait-etcd.service"
 DEBIANS_ETCD = "etcd.service"
 _DROP_INS = Path("/etc/systemd/system")
+_APT_LOCK_WAIT_S = 1200
+_APT_VARIABLES = {
+    "DEBIAN_FRONTEND": "noninteractive",
+    "NEEDRESTART_SUSPEND": "1",  # needrestart would restart other programs' services.
+    "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+}
 
 
 class MachineError(Exception):
@@ -132,14 +142,30 @@ def install(packages: Mapping[str, str]) -> None:
     names = missing(packages)
     if shutil.which("apt-get") is None:
         raise MachineError(f"{', '.join(packages[each] for each in names)} is missing: install it")
-    command = ["apt-get", "install", "--yes", "--quiet", "--no-install-recommends", *names]
-    environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-    done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
+    done = _apt_get("install", "--yes", "--quiet", "--no-install-recommends", "--no-remove", *names)
     if done.returncode:
         reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
         raise MachineError(
             f"{', '.join(names)} can't be installed ({reason}): install it, then repeat this command"
         )
+
+
+def _apt_get(*arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run apt-get as soon as no other program holds its locks; a new server first updates itself.
+
+    apt's own DPkg::Lock::Timeout does not cover the lock of its downloads.
+    """
+    env = {name: value for name, value in os.environ.items() if name.endswith("_proxy")} | _APT_VARIABLES
+    deadline, has_waited = time.monotonic() + _APT_LOCK_WAIT_S, False
+    while True:
+        done = subprocess.run(["apt-get", *arguments], capture_output=True, text=True, check=False, env=env)
+        lock = re.search(r"^E: Could not get lock (.*)", done.stderr, re.MULTILINE)
+        if lock is None or time.monotonic() > deadline:
+            return done
+        if not has_waited:
+            print(f"waiting for another program to release {lock[1]}", file=sys.stderr)
+        has_waited = True
+        time.sleep(3)
 
 
 def add_user(name: str) -> None:
