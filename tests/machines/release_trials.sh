@@ -143,7 +143,8 @@ the_shop_is_split() (
         follow docs/tutorial/shop.md '^## [1-4]' h4
         eventually h1 'curl -fsS http://localhost:8080/api/orders/2 | grep paid'
         on h4 <<<'cd shop; docker compose up -d; [ "$(docker ps --format {{.Names}} | sort | xargs)" = "shop-api-1 shop-worker-1" ]'
-        on h1 <<<'plait doctor docker >said; cat said; if grep "can.t resolve" said; then exit 1; fi'
+        on h1 <<<'docker run -d --name plain --network shop_front nginx; plait doctor docker | grep "restart docker"
+            docker rm -f plain; plait doctor docker >said; ! grep "restart docker" said'
         ip netns exec "$far" curl -fsSm 10 http://192.0.2.11:8080/api/orders/1
         follow docs/tutorial/shop.md '^## [5-6]' h4
     } 2>&1 | shows docs/tutorial/shop.md '^## '

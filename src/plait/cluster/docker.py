@@ -235,6 +235,16 @@ def own_networks() -> list[str]:
     )
 
 
+def needs_resolver() -> bool:
+    """Whether a container on Plait takes its DNS servers from dockerd; True if Docker does not answer."""
+    containers, networks = _get("/containers/json"), set(own_networks())
+    if not isinstance(containers, list):
+        return True
+    ids = (each["Id"] for each in containers if networks & {*(each["NetworkSettings"]["Networks"] or ())})
+    shown = (_get(f"/containers/{id}/json") or {} for id in ids)
+    return any("HostConfig" in each and not each["HostConfig"].get("Dns") for each in shown)
+
+
 def _info() -> dict[str, Any] | None:
     info = _get("/info")
     return info if isinstance(info, dict) and "ContainersRunning" in info else None

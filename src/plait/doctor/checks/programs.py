@@ -13,6 +13,7 @@ from plait.model.host_uplink import version_of
 from plait.net import dockerd, links
 from plait.net.firewall import listing
 from plait.net.firewall.rules import Packet, forward_drops
+from plait.net.host_uplink.docker_dns import record_file
 from plait.net.host_uplink.link import DEVICE
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
@@ -50,11 +51,17 @@ async def docker_dns(facts: Facts) -> Results:
     file = Path(next(iter(daemon.values("--config-file")), docker.FILE))
     yield str(file)
     problem = "Docker's containers can't resolve those of other hosts, because dockerd"
+    found = None
     with suppress(MachineError, FileNotFoundError):  # Without a readable file, there is no evidence.
         if LINK_LOCAL_V4 not in (*daemon.values("--dns"), *docker.Configuration(file).servers()):
             remedy = f"plait docker setup{'' if file == docker.FILE else f' --file {file}'}"
-            yield warning(
+            found = warning(
                 f"{problem} lacks Plait's resolver in {file}", docker.NO_SNAP if daemon.is_snap else remedy
             )
-        elif daemon.started_at < file.with_name(f"{file.name}.before-plait").stat().st_mtime:
-            yield warning(f"{problem} has started before it got Plait's resolver", "systemctl restart docker")
+        elif daemon.started_at < record_file(file).stat().st_mtime:
+            found = warning(
+                f"{problem} has started before it got Plait's resolver", "systemctl restart docker"
+            )
+    # The containers of a moved Compose project name the resolver themselves.
+    if found is not None and await to_thread(docker.needs_resolver):
+        yield found
