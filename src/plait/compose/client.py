@@ -131,7 +131,8 @@ def find_compose(folder: Path) -> Compose:
     for command in (("docker", "compose"), ("docker-compose",)):
         with suppress(Invalid):
             version = _run((*command, "version", "--short")).strip()
-            if tuple(map(int, re.findall(r"\d+", version))) >= OLDEST:
+            # Some distributions' builds have the version "dev".
+            if (tuple(map(int, re.findall(r"\d+", version))) or OLDEST) >= OLDEST:
                 return Compose(command, folder)
             found = f"Compose {version}"
     raise Invalid(f"this host has {found}: install Compose {'.'.join(map(str, OLDEST))} or newer")
