@@ -15,6 +15,8 @@ all_trials() {
     apt_upgrades_without_loss
     a_host_joins_without_the_package
     the_installer_works_without_settings
+    follow docs/tutorial/two-servers.md '^### Clean up' h4
+    a_host_is_removed
 }
 
 sign_release() ( # $1: a folder of the web server, which has a key of its own
@@ -177,7 +179,8 @@ apt_upgrades_without_loss() {
     pings_begin h1 'docker exec one ping -i 0.05 198.51.100.10'
     for host in h1 h4; do
         before=$(on $host <<<"$agent")
-        on $host <<<'apt-get update; apt-get upgrade --yes; dpkg-query -W plait | grep "\.1$"; plait status --wait 60'
+        on $host <<<'apt-get update; apt-get upgrade --yes; dpkg-query -W plait | grep "\.1$"; plait status --wait 60' |
+            shows docs/how-to/upgrade.md '^# '
         [ "$(on $host <<<"$agent")" != "$before" ] || fail "the former agent still runs on $host"
     done
     pings_end h4
@@ -202,4 +205,11 @@ the_installer_works_without_settings() {
     cp dist/plait_*.deb packaging/install.sh "$place/h2/root"
     on h2 <<<"sh install.sh --no-docker join $(token) --name other; plait status --wait 60; plait host show other
         [ ! -e /usr/bin/docker ]"
+}
+
+a_host_is_removed() {
+    echo 'APT::Get::Assume-Yes "1";' >"$place/h4/etc/apt/apt.conf.d/yes"
+    follow docs/how-to/uninstall.md '^# Remove a host' h4 2>&1 | shows docs/how-to/uninstall.md '^# '
+    grep plait.sources "$place/output"
+    on h1 <<<'plait status --wait 60 >said; ! grep h4 said'
 }
