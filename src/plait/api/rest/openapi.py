@@ -3,12 +3,12 @@
 import inspect
 import re
 from collections.abc import Iterable, Iterator
-from importlib.metadata import version
 from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
 import msgspec
 
+from plait import __version__
 from plait.api import problems
 from plait.api.access.tokens import Caller
 from plait.api.live import Topology, Verdict
@@ -36,7 +36,7 @@ def document(operations: Iterable[RestOperation]) -> Json:
         "openapi": "3.1.0",
         "info": {
             "title": "Plait",
-            "version": version("plait"),
+            "version": __version__,
             "description": "Each operation is a command of `plait`: it takes its options as fields, "
             "and answers with its JSON.",
         },
