@@ -6,6 +6,7 @@
     NAME@HOST                of these, the ports on one host
 
 A port that is not named after a container keeps its name to itself, even if a container has that name, too.
+So does a device, whose name means its ports in all its networks.
 """
 
 from collections import defaultdict
@@ -20,7 +21,7 @@ PORT, CONTAINER = "port:", "container:"
 
 def container_key(port: Port) -> tuple[str | None, str]:
     """Return a value that the ports of one network namespace share, and no others."""
-    return port.host, port.namespace or port.id
+    return port.host, port.stack or port.id
 
 
 def by_container(ports: Iterable[Port]) -> list[list[Port]]:
@@ -33,7 +34,7 @@ def by_container(ports: Iterable[Port]) -> list[list[Port]]:
 
 def _names(port: Port) -> set[str]:
     if (own := port.container_name) is None:
-        return set()
+        return {port.of_device} if port.of_device else set()
     # If a load balancer has the container's name, the port is named after the container's next alias.
     return {own, port.workload or own, port.name if port.name in port.aliases[:1] else own}
 
@@ -48,14 +49,18 @@ class ContainerIndex:
 
     def __init__(self, ports: Iterable[Port]) -> None:
         self._ports = defaultdict[str, list[Port]](list)
-        for own in by_container(each for each in ports if each.namespace or each.workload):
+        for own in by_container(each for each in ports if each.stack or each.workload):
             for name in set[str]().union(*map(_names, own)):
                 self._ports[name] += own
 
     def ports(self, ref: str) -> list[Port]:
         """Return the ports of the containers `ref`, if there are any; a port of that name first."""
         name, at, host = ref.removeprefix(CONTAINER).partition("@")
-        found = (each for each in self._ports.get(name, ()) if not at or each.host == host)
+        named = self._ports.get(name, ())
+        is_device = any(each.of_device == ref for each in named)
+        found = (
+            each for each in named if bool(each.of_device) == is_device and (not at or each.host == host)
+        )
         return sorted(
             found, key=lambda each: (each.name != name, each.shown_name, each.host or "", each.name)
         )

@@ -453,6 +453,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     container's labels and network ask for. `pod`: NAMESPACE/NAME/UID of the port's pod in Kubernetes, whose
     controller sets the groups and then enables the port. `has_unknown_addresses`: see `flooding.py`.
     `is_bare_metal`: its machine is on the wire, and `host` serves it (`apps/bare_metal.py`).
+    `of_device`: the name of its laptop or phone, if that has ports in several networks.
     """
 
     kind: ClassVar[str] = "port"
@@ -486,6 +487,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     pod: str | None = None
     has_unknown_addresses: bool = False
     is_bare_metal: bool = False
+    of_device: str | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -525,8 +527,13 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
 
     @property
     def shown_name(self) -> str:
-        """The name by which users know its endpoint: its container's, or else its own."""
-        return self.container_name or self.name
+        """The name by which users know its endpoint: its container's or device's, or else its own."""
+        return self.container_name or self.of_device or self.name
+
+    @property
+    def stack(self) -> str | None:
+        """A value that the ports of one network namespace or device share on their host."""
+        return f"device {self.project}/{self.of_device}" if self.of_device else self.namespace
 
     @property
     def why_closed(self) -> str:

@@ -7,6 +7,8 @@ Rule 2: each of a device's hosts accepts its handshake, and the port moves to th
 So the client chooses the host, and no host has to decide whether another one is lost.
 Rule 3: a device reaches no host, whatever its rules allow. It has routes only to Plait's own networks, and
 flows.py drops its packets to the hosts' own ports in them (option host_networks).
+Rule 4: a device has a port in each of its networks, but the client has only the first port's addresses,
+because clients can't choose a source by the destination. The namespace translates them for the others.
 
 model.py         the stored types; records.py: their keys; intent.py: their changes
 view.py          a host's devices and their routes; namespace.py: the kernel's side of them

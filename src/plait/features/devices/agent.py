@@ -18,7 +18,15 @@ from msgspec.structs import replace
 from plait.agent.driver import Driver
 from plait.agent.part import Part, Task
 from plait.features.devices import host
-from plait.features.devices.model import DEVICES, LINK_PREFIX, SESSION_S, Device, DeviceHost, with_port
+from plait.features.devices.model import (
+    DEVICES,
+    LINK_PREFIX,
+    SESSION_S,
+    SEVERAL_NETWORKS,
+    Device,
+    DeviceHost,
+    with_port,
+)
 from plait.features.devices.namespace import UNUSABLE
 from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
@@ -49,7 +57,7 @@ FIREWALLED = FaultKind(
 class DeviceServer(Part):
     """Ends the tunnels of this host's devices."""
 
-    abilities = (DEVICES,)
+    abilities = DEVICES, SEVERAL_NETWORKS
 
     def __init__(self, driver: Driver) -> None:
         self._engine = driver.engine
@@ -107,7 +115,7 @@ class DeviceServer(Part):
         if not self._is_active:
             return
         self._served, self._survey_at, self._poll_at = None, 0.0, time.monotonic() + POLL_S
-        self._ports.want(claimed=(), expired=())
+        self._ports.want(claimed=(), expired=(), unowned=())
         self._report.set(self._config.host, None)
         try:
             await to_its_end(self._namespace.remove)
@@ -130,7 +138,9 @@ class DeviceServer(Part):
         self._report.set(self._config.host, replace(report, handshakes=handshakes))
         self._show_faults(report.problem and f"devices can't connect: {report.problem}", report.firewall)
         here = {each.name for each in wanted.links}
+        owned = {each.port for device in devices for each in device.ports}
         self._ports.want(
+            unowned=[port for port in view.all(Port) if port.of_device and port.id not in owned],
             claimed=[
                 each for each in devices if each.link not in here and now - handshakes[each.id] < SESSION_S
             ],

@@ -1,6 +1,7 @@
 """The configuration of a device's WireGuard client, as text. Pure.
 
-It has only the keys that both wg-quick(8) and the apps for phones accept.
+It has only the keys that both wg-quick(8) and the apps for phones accept. These send all DNS queries into
+the tunnel, so split DNS is a command for systemd-resolved, which only wg-quick runs.
 
 A client sends each prefix to one peer, knows that peer by one key, and resolves its endpoint once. A standby
 can't call the client either, because a NAT drops that. So each host has a file of its own, unless the hosts
@@ -8,10 +9,11 @@ share their key and an address.
 """
 
 import re
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 
 from plait.features.devices.model import Device, DeviceHost, split_endpoint, with_port
-from plait.features.devices.view import resolvers_of, routes_of, subnets_of
+from plait.features.devices.view import resolvers_of, routes_by_port, subnets_of
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.topology import span
@@ -31,22 +33,41 @@ def endpoint_of(device: Device, host: DeviceHost) -> str:
 
 
 def client_file(
-    lens: Lens, device: Device, port: Port, host: DeviceHost, *, private_key: str, has_dns: bool
+    lens: Lens,
+    device: Device,
+    ports: Sequence[Port],
+    host: DeviceHost,
+    *,
+    private_key: str,
+    has_dns: bool,
+    split_domains: Sequence[str] | None = None,
 ) -> Iterator[str]:
-    """Yield the lines of the file for one of the device's hosts."""
-    network = lens.network(port.network)
+    """Yield the lines of the file for one of the device's hosts.
+
+    With `split_domains`, the client asks the tunnel only for these and for the search domains.
+    """
+    networks = filter(None, (lens.network(port.network) for port in ports))
+    routes = (route for own in routes_by_port(lens, ports) for route in own)
     yield "[Interface]"
     yield f"PrivateKey = {private_key}"
     yield f"Address = {', '.join(f'{each}/{span(each).bits}' for each in device.addresses)}"
-    if has_dns and host.dns_zone and (resolvers := resolvers_of(lens, port)):
-        own = (domain for each in subnets_of(lens, port) for domain in (each.domain, *each.search) if domain)
-        yield f"DNS = {', '.join(dict.fromkeys((*resolvers, host.dns_zone, *own)))}"
-    yield f"MTU = {min(MTU_BYTES, (network and lens.mtu_bytes(network)) or MTU_BYTES)}"
+    if has_dns and host.dns_zone and (resolvers := resolvers_of(lens, ports[0])):
+        subnets = (subnet for port in ports for subnet in subnets_of(lens, port))
+        own = (domain for each in subnets for domain in (each.domain, *each.search) if domain)
+        search = dict.fromkeys((host.dns_zone, *own))
+        if split_domains is None:
+            yield f"DNS = {', '.join((*resolvers, *search))}"
+        else:
+            domains = (*search, *(f"~{each}" for each in split_domains))
+            yield "PostUp = resolvectl default-route %i false"
+            yield f"PostUp = resolvectl dns %i {shlex.join(resolvers)}"
+            yield f"PostUp = resolvectl domain %i {shlex.join(domains)}"
+    yield f"MTU = {min([MTU_BYTES, *filter(None, map(lens.mtu_bytes, networks))])}"
     yield ""
     yield "[Peer]"
     yield f"PublicKey = {host.public_key}"
     yield f"Endpoint = {endpoint_of(device, host)}"
-    yield f"AllowedIPs = {', '.join(each.prefix for each in routes_of(lens, port) if each.is_reachable)}"
+    yield f"AllowedIPs = {', '.join(each.prefix for each in routes if each.is_reachable)}"
     yield f"PersistentKeepalive = {KEEPALIVE_S}"
 
 

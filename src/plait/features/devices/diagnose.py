@@ -6,19 +6,19 @@ from plait.diagnose.extension import Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
 from plait.features.devices.model import Device, device_of
-from plait.features.devices.records import DEVICE
 from plait.intent.cluster.silent_hosts import utc_text
+from plait.intent.lookup.uses import uses_of
 from plait.model.addresses import is_host_mac
 from plait.model.entities import Entity, Port
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.reads import read_object
 
 
 class DeviceSummary(Summary, frozen=True, kw_only=True, tag="device"):
     """A WireGuard client. Its port has a summary of its own."""
 
     network: str
+    other_networks: tuple[str, ...]
     public_key: str
     hosts: tuple[str, ...]
     expires: str | None
@@ -33,20 +33,21 @@ class _Devices(Diagnosis):
         return DeviceSummary(
             **identity(record),
             network=lens.name(keys.network(record.network), record.project),
+            other_networks=tuple(lens.name(keys.network(id), record.project) for id in record.other_networks),
             public_key=record.public_key,
             hosts=record.hosts,
             expires=utc_text(record.expires_at),
         )
 
     async def refusal(self, store: Store, port: Port, *, is_external: bool) -> str:
-        if (id := device_of(port)) is None:
+        if device_of(port) is None:
             return ""
-        device, _ = await read_object(store, Device, DEVICE.key(id))
+        device = next(iter((await uses_of(store, port.id)).by(Device)), None)
         if device is not None and device.is_expired(time.time()):
             remedy = f"'plait device set {device.name} --expires 30d' renews it"
             return f"device {device.name!r} has expired at {utc_text(device.expires_at)}: {remedy}"
         if is_external:
-            return f"{port.name!r} is a device, which reaches no host, and nothing outside of Plait"
+            return f"{port.shown_name!r} is a device, which reaches no host, and nothing outside of Plait"
         return ""
 
     def separation(self, sender: Port, receiver: Port) -> str:

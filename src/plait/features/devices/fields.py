@@ -63,6 +63,17 @@ class DeviceFields:
         Flag("--network NETWORK", create="The network that the device joins: name or id.", is_required=True),
         refers_to="network",
     )
+    other_networks: tuple[str, ...] = option(
+        (),
+        "Further networks that it reaches.",
+        table.name,
+        Flag(
+            "--other-network NETWORK",
+            "A further network that the device reaches, by the same tunnel; repeatable.",
+            clear=("--no-other-networks", "Leave all networks but the first."),
+        ),
+        refers_to="network",
+    )
     public_key: str = option(
         REQUIRED,
         "Its public key, as 'wg pubkey' prints it.",
@@ -128,6 +139,7 @@ class DeviceRow(TypedDict):
     id: str
     project: str
     network: str
+    other_networks: list[str]
     addresses: list[str]
     groups: list[str]
     public_key: str
@@ -144,13 +156,14 @@ async def device_rows(intent: Intent, devices: Sequence[Device]) -> list[DeviceR
     """Return devices with their states, and the names of their networks and groups."""
     states = await read_states(intent.store, devices)
     networks = await names.network_names(
-        intent.store, (each.network for each in devices), project=intent.project
+        intent.store, (each.network for device in devices for each in device.ports), project=intent.project
     )
     groups = await labels(intent.store, {id for each in states if each.port for id in each.port.groups})
     return [
         row_of(DeviceRow, DeviceFields, each.device)
         | {
             "network": networks[each.device.network],
+            "other_networks": sorted(networks[id] for id in each.device.other_networks),
             "addresses": list(each.device.addresses),
             "groups": sorted(groups.get(id, id) for id in (named_groups(each.port) if each.port else ())),
             "host": None if each.port is None else each.port.host,

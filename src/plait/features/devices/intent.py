@@ -1,46 +1,56 @@
-"""Devices of a project. Each change writes a device and its port in one commit."""
+"""Devices of a project. Each change writes a device and its ports in one commit.
+
+Only its other networks are joined and left one at a time.
+"""
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import combinations, product
+from zlib import crc32
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from plait.features.devices.model import DEVICES, LINK_PREFIX, Device
-from plait.features.devices.records import DEVICE, address_claim, key_claim
-from plait.intent.commit.allocation import AddressSearches
+from plait.features.devices.model import (
+    DEVICES,
+    MAX_NETWORKS,
+    SEVERAL_NETWORKS,
+    Device,
+    DevicePort,
+)
+from plait.features.devices.new_port import Commit, NewPort, check_network
+from plait.features.devices.records import DEVICE, key_claim, port_keys
+from plait.intent.closing import named_groups
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
-    born,
     carry_out,
     plan_change,
     plan_creation,
     remove_object,
     updated,
 )
-from plait.intent.errors import Full, IntentError, NotFound, Taken
+from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
-from plait.intent.lookup.network_view import NetworkView, load
+from plait.intent.lookup.network_view import load
+from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
-from plait.intent.ports.address_pairs import check_port
+from plait.intent.ports.deletion import delete_ports
 from plait.intent.ports.dns_names import NameCaseCheck, check_ports
-from plait.intent.ports.draft import PortDraft, refuse_taken
+from plait.intent.ports.draft import refuse_taken
 from plait.intent.ports.port_spec import PortSpec, check_policy
 from plait.intent.ports.ports import Ports
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.mesh import MeshHost
 from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Compare, Delete, KeyAt, Store, Write
-from plait.store.kinds import records_of
-from plait.store.reads import read_item, read_object, readable
-
-Commit = tuple[list[Compare], list[Write]]
+from plait.store.reads import read_all, read_item, read_object, readable
 
 
 @dataclass(frozen=True)
@@ -59,6 +69,7 @@ class Devices(NamedObjects[Device]):
         hosts: Sequence[str] = (),
         endpoint: str | None = None,
         expires_at: int | None = None,
+        other_networks: Sequence[str] = (),
     ) -> Device:
         """A new device, with a port on the first of `hosts`; without any, Plait chooses one host.
 
@@ -66,40 +77,33 @@ class Devices(NamedObjects[Device]):
         """
         checks.name(name, Device.kind)
         own_hosts = await self._able(hosts or [await self._best_host()])
-        draft = PortDraft(PortSpec(network=network, name=name, host=own_hosts[0]), 0)
-        searches, spelling = AddressSearches(self.store), NameCaseCheck(self.store)
-        last: Port | None = None
+        others = await self._joinable(network, other_networks, own_hosts)
+        new = NewPort(self._ports, PortSpec(network=network, name=name, host=own_hosts[0]))
 
         async def make(failed: Failed) -> Plan[Device]:
-            nonlocal last
             await self._refuse_taken(name, failed)
-            if last is not None:
-                await refuse_taken(self.store, last, failed, chosen=last.ips, chosen_mac=True)
-                await draft.learn(last, failed, searches)
-            view, id = await load(self.store, self.project, network), names.new_id()
-            port = replace(await self._new_port(draft, view, searches), device=LINK_PREFIX + id)
-            last, in_groups = await self._ports.in_groups(port, tuple(groups))
-            check_policy(last)
+            port, (claims, writes) = await new.plan(failed, id := names.new_id(), groups)
             device = Device(
                 id=id,
                 name=name,
-                network=last.network,
-                port=last.id,
+                network=port.network,
+                port=port.id,
                 public_key=public_key,
-                addresses=last.ips,
+                addresses=port.ips,
                 hosts=own_hosts,
                 project=self.project,
                 endpoint=endpoint,
                 expires_at=expires_at,
             )
             await self._refuse_taken_key(device, failed)
-            await check_ports(self.store, view, [last])
-            claims, writes = born(records_of(last))
-            claims += (*await spelling.check([last], failed), *await check_port(self.store, view, last))
-            claims += (view.unchanged, *in_groups, *await known_hosts(self.store, own_hosts))
-            return plan_creation(device, *claims, writes=(*writes, *searches.cursors(draft.searched)))
+            return plan_creation(device, *claims, *await known_hosts(self.store, own_hosts), writes=writes)
 
-        return await carry_out(self.store, make, f"device {name!r}")
+        device = await carry_out(self.store, make, f"device {name!r}")
+        try:
+            return await self._set_networks(device, others)
+        except (IntentError, Invalid):
+            await self.delete(device.id)
+            raise
 
     async def list(self) -> list[Device]:
         """All of the project, by name."""
@@ -115,6 +119,7 @@ class Devices(NamedObjects[Device]):
         hosts: Sequence[str] | UnsetType = UNSET,
         endpoint: str | UnsetType | None = UNSET,
         expires_at: int | UnsetType | None = UNSET,
+        other_networks: Sequence[str] | UnsetType = UNSET,
     ) -> Device:
         """Change the given fields. The port moves to the first of `hosts` unless it is on one of them.
 
@@ -128,37 +133,43 @@ class Devices(NamedObjects[Device]):
         async def make(failed: Failed) -> Plan[Device]:
             before, revision = await self._resolve(Device, ref)
             after, now = replace(before, **fields), time.time()
-            old, unchanged = await read_object(self.store, Port, keys.port(before.network, before.port))
-            if old is None:
-                raise NotFound(f"device {before.name!r} has lost its port", "delete it, and add it again")
-            port, compares = old, list[Compare]()
+            compares, writes = list[Compare](), list[Write]()
             if hosts is not UNSET and tuple(hosts) != before.hosts:
                 after = replace(after, hosts=await self._able(hosts))
                 compares += await known_hosts(self.store, after.hosts)
-                port = port if port.host in after.hosts else _moved(port, after.hosts[0])
-            if groups is not UNSET:
-                port, in_groups = await self._ports.in_groups(port, tuple(groups))
-                check_policy(port)
-                compares += in_groups
+                if after.others:
+                    await self._refuse_older(after.hosts)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
-                port = replace(port, name=after.name)
-                await refuse_taken(self.store, port, failed)
-                await check_ports(
-                    self.store, view := await load(self.store, self.project, port.network), [port]
-                )
-                compares += (view.unchanged, *await spelling.check([port], failed))
-            if before.is_expired(now) and not after.is_expired(now):
-                port = replace(port, enabled=True)
+            for old, unchanged in await _read_ports(self.store, before):
+                port = old if hosts is UNSET or old.host in after.hosts else _moved(old, after.hosts[0])
+                if groups is not UNSET:
+                    port, in_groups = await self._ports.in_groups(port, tuple(groups))
+                    check_policy(port)
+                    compares += in_groups
+                if after.name != before.name:
+                    view = await load(self.store, self.project, port.network)
+                    port = _named(port, after, view.network.name)
+                    await refuse_taken(self.store, port, failed)
+                    await check_ports(self.store, view, [port])
+                    compares += (view.unchanged, *await spelling.check([port], failed))
+                if before.is_expired(now) and not after.is_expired(now):
+                    port = replace(port, enabled=True)
+                of_port = _port_change(old, port, unchanged)
+                compares, writes = compares + of_port[0], writes + of_port[1]
             await self._refuse_taken_key(after, failed)
-            of_port, writes = _port_change(old, port, unchanged)
-            return plan_change(before, after, revision, *compares, *of_port, writes=writes)
+            return plan_change(before, after, revision, *dict.fromkeys(compares), writes=writes)
 
-        return await carry_out(self.store, make, f"device {ref!r}")
+        device = await carry_out(self.store, make, f"device {ref!r}")
+        if other_networks is UNSET:
+            return device
+        return await self._set_networks(
+            device, await self._joinable(device.network, other_networks, device.hosts)
+        )
 
     async def delete(self, ref: str) -> Device:
-        """Remove a device with its port. Raises NotFound."""
-        device = await self.get(ref)
+        """Remove a device with its ports. Raises NotFound."""
+        device = await self._set_networks(await self.get(ref), ())
         port, _ = await read_object(self.store, Port, keys.port(device.network, device.port))
         if port is None:  # An earlier release, which knows no devices, has deleted it.
             await remove_object(self.store, Device, DEVICE.key(device.id), f"device {ref!r}")
@@ -170,28 +181,55 @@ class Devices(NamedObjects[Device]):
     def _ports(self) -> Ports:
         return Ports(self.store, self.project)
 
-    async def _new_port(self, draft: PortDraft, view: NetworkView, searches: AddressSearches) -> Port:
-        """Return the port, with addresses that no device of any project has. Raises Full, Invalid."""
-        network = view.network
-        if network.physical is not None:
-            raise Invalid(
-                f"network {network.name!r} is external, so a device would reach machines outside of Plait: "
-                "choose another network"
-            )
-        if not view.subnets:
-            remedy = f"'plait subnet create PREFIX --network {network.name}' creates one"
-            raise IntentError(f"network {network.name!r} has no subnet for the device's address", remedy)
-        await searches.begin(view.subnets)
-        claims = (await self.store.snapshot(address_claim.prefix())).items
-        of_devices = (key.removeprefix(address_claim.prefix()) for key in claims)
-        taken = [
-            one for one in of_devices if any(span(each.prefix).covers(span(one)) for each in view.subnets)
-        ]
-        try:
-            return await draft.port(view, searches, {}, [*taken, *(pair.prefix for _, pair in view.pairs)])
-        except Full as error:
-            problem = f"network {network.name!r} has no address that is free, and that no other device has"
-            raise Full(problem, error.way_out) from None
+    async def _joinable(self, first: str, others: Sequence[str], hosts: Sequence[str]) -> Sequence[Network]:
+        """Return each of the other networks once. Raises IntentError, Invalid."""
+        if not others:
+            return ()
+        await self._refuse_older(hosts)
+        loaded = [await load(self.store, self.project, each) for each in (first, *others)]
+        views = [*{view.network.id: view for view in loaded}.values()]
+        checks.at_most(MAX_NETWORKS, views, "networks", "a device")
+        for view in views:
+            check_network(view)
+        for one, other in combinations(views, 2):
+            both = f"networks {one.network.name!r} and {other.network.name!r}"
+            pairs = [(a, b) for a, b in product(one.subnets, other.subnets) if a.version == b.version]
+            if one is views[0] and not pairs:
+                raise Invalid(f"{both} have no IP version in common: add a second device for one of them")
+            for a, b in pairs:
+                if span(a.prefix).covers(span(b.prefix)) or span(b.prefix).covers(span(a.prefix)):
+                    raise Invalid(f"{both} overlap in {b.prefix}: add a second device for one of them")
+        return [view.network for view in views[1:]]
+
+    async def _set_networks(self, device: Device, others: Sequence[Network]) -> Device:
+        wanted = {network.id for network in others}
+        left = [keys.port(each.network, each.port) for each in device.others if each.network not in wanted]
+        for port in readable(Port, await read_all(self.store, left)):
+            await self._ports.delete_all([port])
+        for network in others:
+            await self._join(device, network)
+        return await self.get(device.id) if left or others else device
+
+    async def _join(self, device: Device, network: Network) -> None:
+        name = _name_in(device, network.name)
+        new = NewPort(self._ports, PortSpec(network=network.id, name=name, aliases=(device.name,)))
+
+        async def make(failed: Failed) -> Plan[Device]:
+            before, revision = await self._resolve(Device, device.id)
+            if network.id in before.other_networks:
+                return Plan(before)
+            first, unchanged = (await _read_ports(self.store, before))[0]
+            alike = {"host": first.host, "enabled": first.enabled, "of_device": before.name}
+            port, (claims, writes) = await new.plan(failed, names.new_id(), named_groups(first), **alike)
+            of_first = _port_change(first, replace(first, of_device=before.name), unchanged)
+            after = replace(before, others=(*before.others, DevicePort(network.id, port.id)))
+            return plan_change(before, after, revision, *claims, *of_first[0], writes=writes + of_first[1])
+
+        await carry_out(self.store, make, f"device {device.name!r}")
+
+    async def _refuse_older(self, hosts: Sequence[str]) -> None:
+        for host in hosts:
+            await refuse_older_agents(self.store, SEVERAL_NETWORKS, f"serve {SEVERAL_NETWORKS}", host=host)
 
     async def _refuse_taken_key(self, device: Device, failed: Failed) -> None:
         claim = key_claim(device.public_key)
@@ -227,28 +265,59 @@ async def take_over(store: Store, id: str, host: str) -> bool:
     def moved(device: Device, port: Port) -> Port:
         return _moved(port, host) if host in device.hosts and port.host != host else port
 
-    return await _change_port(store, id, moved)
+    return await _change_ports(store, id, moved)
 
 
 async def disable_expired(store: Store, id: str, now: float) -> bool:
     """Disable the port of a device that has expired, so that it is down for all; return whether it was up."""
-    return await _change_port(
+    return await _change_ports(
         store, id, lambda device, port: replace(port, enabled=False) if device.is_expired(now) else port
     )
 
 
-async def _change_port(store: Store, id: str, change: Callable[[Device, Port], Port]) -> bool:
+async def delete_leftover(store: Store, port: Port) -> bool:
+    """Delete a port whose device was deleted with its first port; return False if it has a device."""
+    if (await uses_of(store, port.id)).by(Device):
+        return False
+    await delete_ports(store, [port], missing_is_fine=True)
+    return True
+
+
+async def _change_ports(store: Store, id: str, change: Callable[[Device, Port], Port]) -> bool:
     async def make(failed: Failed) -> Plan[bool]:
         device, as_read = await read_object(store, Device, DEVICE.key(id))
         if device is None:
             return Plan(False)
-        port, unchanged = await read_object(store, Port, keys.port(device.network, device.port))
-        if port is None or (after := change(device, port)) == port:
-            return Plan(False)
-        compares, writes = _port_change(port, after, unchanged)
-        return Plan(True, (as_read, *compares), writes)
+        compares, writes = list[Compare]([as_read]), list[Write]()
+        for port, unchanged in await _read_ports(store, device):
+            if (after := change(device, port)) != port:
+                of_port = _port_change(port, after, unchanged)
+                compares, writes = compares + of_port[0], writes + of_port[1]
+        return Plan(True, compares, writes) if writes else Plan(False)
 
-    return await carry_out(store, make, f"device {id}")
+    with suppress(NotFound):
+        return await carry_out(store, make, f"device {id}")
+    return False
+
+
+async def _read_ports(store: Store, device: Device) -> list[tuple[Port, KeyAt]]:
+    """Return a device's ports, the first one first. Raises NotFound."""
+    found = [await read_object(store, Port, key) for key in port_keys(device)]
+    if found[0][0] is None:
+        raise NotFound(f"device {device.name!r} has lost its port", "delete it, and add it again")
+    return [(port, unchanged) for port, unchanged in found if port is not None]
+
+
+def _name_in(device: Device, network: str) -> str:
+    """Return the name of a device's port in one of its other networks (a name)."""
+    name = f"{device.name}-{network}"
+    return name if checks.is_name(name) else f"{name[:54]}-{crc32(name.encode()):08x}"
+
+
+def _named(port: Port, device: Device, network: str) -> Port:
+    if port.id == device.port:
+        return replace(port, name=device.name, of_device=port.of_device and device.name)
+    return replace(port, name=_name_in(device, network), aliases=(device.name,), of_device=device.name)
 
 
 def _moved(port: Port, host: str) -> Port:

@@ -7,12 +7,13 @@ from typing import Self
 from plait.features import Placed
 from plait.features.devices.fields import DeviceFields
 from plait.features.devices.model import Device
+from plait.features.devices.records import port_keys
 from plait.fields.table import settings_of
 from plait.intent import Intent
 from plait.intent.closing import named_groups
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Entities, NamedObject, ObjectIndex
-from plait.model.entities import Port
+from plait.model.entities import Network, Port
 from plait.model.policy import Group
 from plait.store import keys
 
@@ -30,11 +31,12 @@ class DeviceObject(DeviceFields, NamedObject):
         for each in entities.own(Device):
             port = entities.at(Port, keys.port(each.network, each.port))
             groups = (entities.name(Group, id) for id in (() if port is None else named_groups(port)))
-            yield cls.of(each, entities, groups=tuple(sorted(groups)))
+            others = sorted(entities.name(Network, id) for id in each.other_networks)
+            yield cls.of(each, entities, groups=tuple(sorted(groups)), other_networks=tuple(others))
 
     @classmethod
     def own_ports(cls, entities: Entities) -> Iterator[str]:
-        ports = (entities.at(Port, keys.port(each.network, each.port)) for each in entities.own(Device))
+        ports = (entities.at(Port, key) for each in entities.own(Device) for key in port_keys(each))
         return (each.name for each in ports if each is not None)
 
     @property
@@ -45,11 +47,18 @@ class DeviceObject(DeviceFields, NamedObject):
         return replace(self, hosts=self.hosts or ("any",))
 
     def canonical(self, world: ObjectIndex) -> Self:
-        return replace(self, groups=tuple(sorted(set(self.groups))), hosts=tuple(dict.fromkeys(self.hosts)))
+        return replace(
+            self,
+            groups=tuple(sorted(set(self.groups))),
+            hosts=tuple(dict.fromkeys(self.hosts)),
+            other_networks=tuple(sorted({*self.other_networks} - {self.network})),
+        )
 
     @property
     def opens(self) -> str | None:
-        return f"admits the WireGuard key {self.public_key} to {self.network}"
+        return (
+            f"admits the WireGuard key {self.public_key} to {', '.join((self.network, *self.other_networks))}"
+        )
 
     async def create(self, intent: Intent) -> None:
         await intent.devices.create(self.name, groups=self.groups, **settings_of(self))

@@ -3,7 +3,7 @@
 import base64
 from typing import ClassVar
 
-from msgspec import field
+from msgspec import Struct, field
 
 from plait.model import checks, mesh
 from plait.model.checks import Invalid
@@ -12,13 +12,23 @@ from plait.model.entities import DEFAULT_PROJECT, MAX_UDP_PORT, Entity, Port, Pr
 DEVICES = "devices"
 """The ability of an agent to end the tunnels of devices."""
 
+SEVERAL_NETWORKS = "devices in several networks"
+
 LINK_PREFIX = "plaitd-"
-"""The name of a device's veth is this prefix and the device's id."""
+"""The name of a device's veth is this prefix and the device's id, or a new id in its other networks."""
 MAX_HOSTS = 4
+MAX_NETWORKS = 8
 LAST_EXPIRY = 7_258_118_400
 """The year 2200. nftables compares times as nanoseconds in 64 bits."""
 SESSION_S = 180
 """The lifetime of a session after its handshake. Source: WireGuard's paper, 6.1, Reject-After-Time."""
+
+
+class DevicePort(Struct, frozen=True, gc=False):
+    """The ids of a network and of a device's port in it."""
+
+    network: str
+    port: str
 
 
 class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
@@ -27,7 +37,7 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
     `addresses`: those in the client's file. No two devices of the cluster share one, because WireGuard finds
     the receiver of a packet by its address alone. `hosts` accept its tunnel; the port is on one of them.
     `endpoint`: where the client finds its hosts; None: at the endpoint that each host reports.
-    `expires_at`: seconds since 1970.
+    `expires_at`: seconds since 1970. `others`: its ports in other networks, which follow the first one.
     """
 
     kind: ClassVar[str] = "device"
@@ -42,6 +52,7 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
     project: str = DEFAULT_PROJECT
     endpoint: str | None = None
     expires_at: int | None = None
+    others: tuple[DevicePort, ...] = ()
 
     def __post_init__(self) -> None:
         checks.hex_digits(self.id, "device id")
@@ -57,6 +68,20 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
         if self.endpoint is not None:
             split_endpoint(self.endpoint)
         checks.in_range(self.expires_at, 0, LAST_EXPIRY, "time of expiry")
+        checks.at_most(MAX_NETWORKS, self.ports, "networks", "a device")
+
+    @property
+    def needs_schema(self) -> int:
+        """An earlier version would change the groups of only the first port."""
+        return 6 if self.others else 1
+
+    @property
+    def ports(self) -> tuple[DevicePort, ...]:
+        return DevicePort(self.network, self.port), *self.others
+
+    @property
+    def other_networks(self) -> tuple[str, ...]:
+        return tuple(each.network for each in self.others)
 
     @property
     def link(self) -> str:
@@ -68,7 +93,7 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
 
 
 def device_of(port: Port) -> str | None:
-    """Return the id of the device that a port belongs to; None for other ports."""
+    """Return the id in the link of a device's port; None for other ports."""
     link = port.device or ""
     return link.removeprefix(LINK_PREFIX) if link.startswith(LINK_PREFIX) else None
 

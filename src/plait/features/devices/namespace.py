@@ -8,6 +8,7 @@ devices meet only through the switch, and projects may have equal subnets.
 Rule 2: the namespace has no address but link-local ones, and no route to the host. WireGuard's UDP socket
 stays in the host's namespace, where the device was made.
 Rule 3: the filter has the times of expiry, so they hold without the agent.
+Rule 4: the translation for a device's other networks has no state, and the filter sees the client's side.
 
 Only differences are written, so a repair disturbs no packet. All calls block, and raise `UNUSABLE`.
 Source: ip-rule(8), ip-route(8), nft(8); wireguard.com/netns.
@@ -160,7 +161,11 @@ class DeviceNamespace:
             links.set_up(each.name, End(mac=each.mac, mtu_bytes=each.mtu_bytes), namespace=self.name)
         tables = {name: _FIRST_TABLE + index for name, index in self._links().items()}
         for version in versions():
-            wanted = {line for each in desired for line in self._routing(each, tables[each.name], version)}
+            wanted = {
+                line
+                for each in desired
+                for line in self._routing(each, tables[each.first or each.name], version)
+            }
             actual = set(self._read_routing(version))
             lines = [
                 "link set lo up",
@@ -194,8 +199,14 @@ class DeviceNamespace:
 
     def _write_filter(self, desired: Iterable[DeviceLink]) -> None:
         rules = ["type filter hook forward priority filter", "policy drop"]
+        leaving = ["type filter hook postrouting priority srcnat"]
+        arriving = ["type filter hook prerouting priority raw"]
         pairs: dict[str, list[str]] = {}
         for link in desired:
+            for client, port in link.translations:
+                ip = "ip6" if ":" in client else "ip"
+                leaving.append(f'oifname "{link.name}" {ip} saddr {client} {ip} saddr set {port}')
+                arriving.append(f'iifname "{link.name}" {ip} daddr {port} {ip} daddr set {client}')
             if link.expires_at is not None:
                 expired = f'"{link.name}" meta time >= {link.expires_at} drop'
                 rules += f"iifname {expired}", f"oifname {expired}"
@@ -205,7 +216,9 @@ class DeviceNamespace:
             elements = f"{{ {', '.join(own)} }}"
             rules.append(f'iifname "{self.tunnel}" oifname . {family} saddr {elements} accept')
             rules.append(f'oifname "{self.tunnel}" iifname . {family} daddr {elements} accept')
-        script = nftables.script("inet plait-devices", f"chain forward {{ {'; '.join(rules)}; }}")
+        chains = {"forward": rules, "leaving": leaving, "arriving": arriving}
+        texts = (f"chain {name} {{ {'; '.join(lines)}; }}" for name, lines in chains.items())
+        script = nftables.script("inet plait-devices", *texts)
         inside(self.name, lambda: run("nft", "--file", "-", lines=script))
 
 

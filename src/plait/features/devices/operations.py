@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from io import StringIO
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 import click
 
@@ -35,13 +35,14 @@ from plait.store.follow import reread
 if TYPE_CHECKING:
     from plait.api.access.audit import Edit
 
+_Dns = Literal["all", "split", "none"]
 _PRIVATE = tuple(map(span, ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")))
 
 LIST = ListOf(
     DeviceRow,
     Columns(
         ("name", "network", "addresses", "groups", "host", "state", "last_handshake", "expires"),
-        if_any=("reason",),
+        if_any=("other_networks", "reason"),
         wide=("hosts", "public_key", "id"),
         spare=("id", "public_key", "groups", "network"),
     ),
@@ -76,10 +77,15 @@ class _ClientFile(FileContent):
 device = Operations(
     "device",
     "Manage devices: laptops and phones that join a network with any WireGuard client.",
-    "DEVICE is a name or an id. A device is also a port of the same name.",
+    "DEVICE is a name or an id. A device is also a port of the same name, in each of its networks.",
 )
 DEVICES = Collection(device, Device, lambda intent: intent.devices, device_rows, DeviceRow)
 _no_dns = click.option("--no-dns", is_flag=True, help="Leave the client's DNS servers as they are.")
+_split_dns = click.option(
+    "--split-dns",
+    is_flag=True,
+    help="Ask the tunnel only for Plait's names; for Linux with systemd-resolved.",
+)
 
 
 @device.operation(
@@ -87,14 +93,23 @@ _no_dns = click.option("--no-dns", is_flag=True, help="Leave the client's DNS se
     "plait device add ana --network web --group admins > ana.conf",
     "plait device add phone --network web --expires 30d --qr",
     "plait device add bob --network web --host h1 --host h2",
+    "plait device add eve --network shop_back --other-network blog_back",
 )
 @click.argument("name")
-@create_flags(DeviceFields, "network group expires public-key host endpoint")
+@create_flags(DeviceFields, "network other-network group expires public-key host endpoint")
 @click.option("--qr", is_flag=True, help="Also print the configuration as a QR code, on standard error.")
 @_no_dns
+@_split_dns
 @timeout_option(30, "How long to wait for the hosts.")
 async def add(
-    context: Context, name: str, *, settings: Settings, qr: bool, no_dns: bool, timeout_s: float
+    context: Context,
+    name: str,
+    *,
+    settings: Settings,
+    qr: bool,
+    no_dns: bool,
+    split_dns: bool,
+    timeout_s: float,
 ) -> Result[ConfiguredDevice]:
     """Add a device, and print the configuration of its WireGuard client.
 
@@ -107,7 +122,9 @@ async def add(
         raise click.UsageError(
             f"--qr prints text for people: leave out --qr, or the output format {context.form}"
         )
-    read = _with_expiry(settings)
+    if qr and split_dns:
+        raise click.UsageError("the apps for phones have no split DNS: leave out --qr or --split-dns")
+    dns, read = _dns(no_dns, split_dns), _with_expiry(settings)
     if read.get("expires_at") is not None and read["expires_at"] <= time.time():
         raise Invalid(f"expiry {settings['expires_at']!r} has passed: choose a later time")
     private_key = NO_KEY
@@ -118,8 +135,10 @@ async def add(
     try:
         context.activity = f"waiting for {', '.join(added.hosts)}"
         hosts = await _serving(intent.store, added, timeout_s)
-        await intent.ports.wait_up(await intent.ports.get(added.port), timeout_s=timeout_s)
-        row = await _configured(context, added, hosts, private_key=private_key, has_dns=not no_dns)
+        await intent.ports.wait_all_up(
+            [await intent.ports.get(each.port) for each in added.ports], timeout_s=timeout_s
+        )
+        row = await _configured(context, added, hosts, private_key=private_key, dns=dns)
     except BaseException:
         await asyncio.shield(intent.devices.delete(added.id))
         raise
@@ -135,14 +154,15 @@ async def add(
     "--key-from", type=_ClientFile(), help="An earlier configuration, whose private key completes this one."
 )
 @_no_dns
+@_split_dns
 async def config(
-    context: Context, device: str, *, host: str | None, key_from: str | None, no_dns: bool
+    context: Context, device: str, *, host: str | None, key_from: str | None, no_dns: bool, split_dns: bool
 ) -> Result[ConfiguredDevice]:
     """Print the present configuration of a device's client, without its private key unless you give it.
 
     The client needs one for each standby host, and a new one when the device can reach other networks.
     """
-    found = await context.intent.devices.get(device)
+    dns, found = _dns(no_dns, split_dns), await context.intent.devices.get(device)
     if key_from is not None and _key_pair(key_from)[1] != found.public_key:
         raise Invalid(f"the file of --key-from is not that of device {found.name!r}: name its configuration")
     if host is not None and host not in found.hosts:
@@ -153,16 +173,19 @@ async def config(
     hosts.sort(key=lambda each: each.host != first)
     if not hosts or host not in (None, hosts[0].host):
         raise NotUp(f"host {first!r} does not serve device {found.name!r}", "'plait status' shows why")
-    row = await _configured(context, found, hosts, private_key=key_from or NO_KEY, has_dns=not no_dns)
+    row = await _configured(context, found, hosts, private_key=key_from or NO_KEY, dns=dns)
     return Result(row, _text(row, has_qr=False))
 
 
 @replaces_lists(DEVICES.read)
 @device.operation("set", "plait device set ana --expires 30d", "plait device set ana --host h2 --host h3")
 @DEVICES.argument
-@set_flags(DeviceFields, "group expires public-key host endpoint")
+@set_flags(DeviceFields, "other-network group expires public-key host endpoint")
 async def set_(context: Context, device: str, settings: Settings) -> Result[DeviceRow]:
-    """Change a device. A repeatable option replaces the whole list."""
+    """Change a device. A repeatable option replaces the whole list.
+
+    For another network, the client needs the new file of 'plait device config'.
+    """
     if not settings:
         raise click.UsageError("nothing to change: give --expires or another option")
     return await DEVICES.named(context, await context.intent.devices.set(device, **_with_expiry(settings)))
@@ -171,6 +194,12 @@ async def set_(context: Context, device: str, settings: Settings) -> Result[Devi
 DEVICES.plain_list("List the project's devices, with their last handshakes.", LIST, "plait device list")
 DEVICES.plain_show("Show one device.", "plait device show ana")
 DEVICES.plain_delete("Delete devices with their ports. Their hosts cut them off.", "plait device delete ana")
+
+
+def _dns(no_dns: bool, split_dns: bool) -> _Dns:
+    if no_dns and split_dns:
+        raise click.UsageError("--no-dns and --split-dns exclude each other")
+    return "none" if no_dns else "split" if split_dns else "all"
 
 
 def _with_expiry(settings: Settings) -> Settings:
@@ -210,22 +239,37 @@ async def _serving(store: Store, device: Device, timeout_s: float) -> list[Devic
 
 
 async def _configured(
-    context: Context, device: Device, hosts: Sequence[DeviceHost], *, private_key: str, has_dns: bool
+    context: Context, device: Device, hosts: Sequence[DeviceHost], *, private_key: str, dns: _Dns
 ) -> ConfiguredDevice:
-    port, reading = await context.intent.ports.get(device.port), ViewReader(context.store)
+    ports, reading = (
+        [await context.intent.ports.get(each.port) for each in device.ports],
+        ViewReader(context.store),
+    )
     await reading.hosts()
-    await reading.endpoint(port)
-    await reading.surroundings([port])
-    lens = Lens(reading.stored.view(port.host or ""))
-    lines_for = partial(client_file, lens, device, port, private_key=private_key, has_dns=has_dns)
+    for port in ports:
+        await reading.endpoint(port)
+    await reading.surroundings(ports)
+    lens = Lens(reading.stored.view(ports[0].host or ""))
+    split = await _site_names(context, device) if dns == "split" else None
+    lines_for = partial(
+        client_file, lens, device, ports, private_key=private_key, has_dns=dns != "none", split_domains=split
+    )
     configs = {each.host: "".join(f"{line}\n" for line in lines_for(each)) for each in hosts}
     first = configs[hosts[0].host]
     standby = {host: each for host, each in configs.items() if each != first}
     warnings = [text for each in hosts for text in _warnings(device, each)]
-    if has_dns and (network := lens.network(port.network)) is not None and network.is_internal:
-        warnings.append(f"network {network.name!r} is internal, so it resolves no other names: see --no-dns")
+    if dns == "all" and device.expires_at is not None:
+        warnings.append(
+            "after the expiry, the client resolves no names until its tunnel is off: see --split-dns"
+        )
     row = await DEVICES.row(context.intent, device)
     return ConfiguredDevice(**row, config=first, standby_configs=standby, warnings=warnings)
+
+
+async def _site_names(context: Context, device: Device) -> list[str]:
+    """Return the host names of the sites for devices, which are aliases of the proxies' ports."""
+    ports = [port for each in device.ports for port in await context.intent.ports.list(network=each.network)]
+    return sorted({alias for port in ports if port.is_auxiliary for alias in port.aliases})
 
 
 def _warnings(device: Device, host: DeviceHost) -> Iterator[str]:
@@ -273,6 +317,8 @@ def _privileges(edit: "Edit") -> Iterator[str]:
         return
     if not isinstance(before, Device) or edit.changes("public_key"):
         yield "admit a device's key"
+    elif not set(after.other_networks) <= set(before.other_networks):
+        yield "admit a device to another network"
     elif edit.changes("hosts") or edit.changes("endpoint"):
         yield "choose the hosts of a device"
     elif before.expires_at is not None and (after.expires_at is None or after.expires_at > before.expires_at):

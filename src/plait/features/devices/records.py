@@ -7,12 +7,14 @@ report/<host>/devices    a host's public key and handshakes, which only that hos
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from plait.features.devices.model import Device, DeviceHost
-from plait.intent.commit.transactions import gone
+from plait.intent.commit.transactions import gone, updated
 from plait.store import keys
 from plait.store.api import Revision, Write
 from plait.store.kinds import BUNDLED, COPY, INTENT, LOCAL, RecordKind, records_of
-from plait.store.relations import Derived, refers_to
+from plait.store.relations import Derived
 
 address_claim = keys.KeyPattern[str]("alloc/device-address/{address}")
 on_host = keys.KeyPattern[str, str]("device-host/{host}/{id}")
@@ -24,15 +26,23 @@ def key_claim(public_key: str) -> str:
 
 
 def _derived(device: Device) -> Derived:
-    """Its public key and addresses, its use of its port, and its copies below its hosts."""
+    """Its public key and addresses, its uses of its ports, and its copies below its hosts."""
     yield key_claim(device.public_key), device.id
     yield from ((address_claim(each), device.id) for each in device.addresses)
-    yield keys.used(device.port, Device.kind, device.id), device.name
+    yield from ((keys.used(each.port, Device.kind, device.id), device.name) for each in device.ports)
     yield from ((on_host(host, device.id), device) for host in device.hosts)
 
 
 def _release(device: Device, port: str, revision: Revision) -> Sequence[Write]:
-    return gone(records_of(device))
+    """A device is deleted with its first port. Its host then deletes the others."""
+    if port == device.port:
+        return gone(records_of(device))
+    others = tuple(each for each in device.others if each.port != port)
+    return updated(device, replace(device, others=others), revision)[1]
+
+
+def port_keys(device: Device) -> list[str]:
+    return [keys.port(each.network, each.port) for each in device.ports]
 
 
 DEVICE = RecordKind(
@@ -41,7 +51,7 @@ DEVICE = RecordKind(
     Device,
     names="device",
     derived=_derived,
-    needs=refers_to(keys.port("{network}", "{port}")),
+    needs=port_keys,
     used_as=Device.kind,
     release=_release,
 )

@@ -9,12 +9,13 @@ from msgspec.structs import replace
 
 from plait.agent.part import Part
 from plait.agent.report.own_records import OwnRecords
-from plait.features.devices.intent import disable_expired, take_over
+from plait.features.devices.intent import delete_leftover, disable_expired, take_over
 from plait.features.devices.model import Device, DeviceHost
 from plait.features.devices.records import REPORT
 from plait.intent import IntentError
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.entities import Port
 from plait.store.api import Delete, Item, Put, Store, StoreError, Write
 from plait.store.reads import readable
 
@@ -52,7 +53,7 @@ class HostReport(OwnRecords[DeviceHost]):
 
 
 class PortChanges(Part):
-    """Moves the ports of devices to this host, and disables the ports of expired devices.
+    """Moves the ports of devices to this host, disables those of expired devices, and deletes leftovers.
 
     A change that fails is not repeated here, because the next poll of the handshakes asks for it again.
     """
@@ -62,16 +63,17 @@ class PortChanges(Part):
         self._host = host
         self._claimed: Sequence[Device] = ()
         self._expired: Sequence[Device] = ()
+        self._unowned: Sequence[Port] = ()
         self._wake = asyncio.Event()
         self._may_write = False
 
     def allow_writes(self, is_allowed: bool) -> None:
         self._may_write = is_allowed
 
-    def want(self, *, claimed: Sequence[Device], expired: Sequence[Device]) -> None:
+    def want(self, *, claimed: Sequence[Device], expired: Sequence[Device], unowned: Sequence[Port]) -> None:
         """Replace the devices that have shaken hands here while their port is elsewhere, and the expired."""
-        self._claimed, self._expired = claimed, expired
-        if self._may_write and (claimed or expired):
+        self._claimed, self._expired, self._unowned = claimed, expired, unowned
+        if self._may_write and (claimed or expired or unowned):
             self._wake.set()
 
     async def run(self) -> None:
@@ -85,5 +87,8 @@ class PortChanges(Part):
                 for device in self._expired:
                     if await disable_expired(self._store, device.id, time.time()):
                         log.info("device has expired", device=device.name, project=device.project)
+                for port in self._unowned:
+                    if await delete_leftover(self._store, port):
+                        log.info("port of a deleted device is deleted", port=port.name, project=port.project)
             except (StoreError, IntentError, Invalid) as error:
                 log.warning("the port of a device can't be changed, trying again", reason=str(error))

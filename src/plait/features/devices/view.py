@@ -1,12 +1,12 @@
 """The devices in a host's view, their routes, and the state of the namespace that follows. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from plait.features import FeatureKey
-from plait.features.devices.model import LINK_PREFIX, Device, device_of
+from plait.features.devices.model import Device, device_of
 from plait.features.devices.records import on_host
 from plait.model.entities import Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4, resolver_of
@@ -36,7 +36,11 @@ class DeviceRoute(NamedTuple):
 
 
 class DeviceLink(NamedTuple):
-    """The veth of a port. It has no addresses and routes while its device is unknown or expired."""
+    """The veth of a port. It has no addresses and routes while its device is unknown or expired.
+
+    `addresses` are the client's. A port in another network has `translations` from these to its own, and its
+    routes are in the table of the device's `first` link.
+    """
 
     name: str
     mac: str
@@ -44,6 +48,8 @@ class DeviceLink(NamedTuple):
     addresses: tuple[str, ...] = ()
     routes: tuple[DeviceRoute, ...] = ()
     expires_at: int | None = None
+    translations: tuple[tuple[str, str], ...] = ()
+    first: str = ""
 
 
 class Desired(NamedTuple):
@@ -59,19 +65,29 @@ class Desired(NamedTuple):
 def desired(view: View, now: float) -> Desired:
     """Return the state of the namespace at a time, in seconds since 1970."""
     lens = Lens(view)
-    valid = {each.id: each for each in view.all(Device) if not each.is_expired(now)}
-    peers: dict[str, tuple[str, ...]] = {each.public_key: () for each in valid.values()}
-    links = []
-    for port in view.all(Port):
-        if (id := device_of(port)) is None:
+    peers: dict[str, tuple[str, ...]] = {}
+    links = {port.id: _closed_link(lens, port) for port in view.all(Port) if device_of(port) is not None}
+    for device in (each for each in view.all(Device) if not each.is_expired(now)):
+        peers[device.public_key] = ()
+        ports = [port for each in device.ports if each.port in links and (port := lens.port(each.port))]
+        if not ports or (ports[0].id, ports[0].device) != (device.port, device.link):
             continue
-        network = lens.network(port.network)
-        link = DeviceLink(LINK_PREFIX + id, port.mac, None if network is None else lens.mtu_bytes(network))
-        if (device := valid.get(id)) is not None and device.port == port.id:
-            own = peers[device.public_key] = tuple(each for each in device.addresses if each in port.ips)
-            link = link._replace(addresses=own, routes=routes_of(lens, port), expires_at=device.expires_at)
-        links.append(link)
-    return Desired(peers, tuple(links))
+        own = peers[device.public_key] = tuple(each for each in device.addresses if each in ports[0].ips)
+        for port, routes in zip(ports, routes_by_port(lens, ports), strict=True):
+            by_version = {span(ip).version: ip for ip in reversed(port.ips) if port.id != device.port}
+            links[port.id] = links[port.id]._replace(
+                addresses=own,
+                routes=routes,
+                expires_at=device.expires_at,
+                translations=tuple((ip, to) for ip in own if (to := by_version.get(span(ip).version))),
+                first=device.link,
+            )
+    return Desired(peers, tuple(links.values()))
+
+
+def _closed_link(lens: Lens, port: Port) -> DeviceLink:
+    network = lens.network(port.network)
+    return DeviceLink(port.device or "", port.mac, None if network is None else lens.mtu_bytes(network))
 
 
 def subnets_of(lens: Lens, port: Port) -> list[Subnet]:
@@ -94,8 +110,19 @@ def resolvers_of(lens: Lens, port: Port) -> list[str]:
     return list(dict.fromkeys(filter(None, found)))
 
 
+def routes_by_port(lens: Lens, ports: Sequence[Port]) -> list[tuple[DeviceRoute, ...]]:
+    """Return the routes of each of a device's ports. A prefix goes to a port on its link, or to the first."""
+    versions = {each.version for each in subnets_of(lens, ports[0])}
+    routes = [(port, route) for port in ports for route in routes_of(lens, port)]
+    best: dict[str, tuple[Port, DeviceRoute]] = {}
+    for port, route in sorted(routes, key=lambda each: (not each[1].is_reachable, bool(each[1].gateway))):
+        if span(route.prefix).version in versions:
+            best.setdefault(route.prefix, (port, route))
+    return [tuple(route for owner, route in best.values() if owner is port) for port in ports]
+
+
 def routes_of(lens: Lens, port: Port) -> tuple[DeviceRoute, ...]:
-    """Return the routes of a device: to its network, and to those behind its routers, but none outside."""
+    """Return the routes of one port: to its network, and to those behind its routers, but none outside."""
     versions = {each.version for each in subnets_of(lens, port)}
     routes: dict[str, DeviceRoute] = {}
     for route in _candidates(lens, port):

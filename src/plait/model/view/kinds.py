@@ -116,8 +116,8 @@ def _of_port(port: Port) -> Iterator[Key]:
         yield Key("ports of group", group)
     if port.qos is not None:
         yield Key("limited", "port")
-    if port.namespace is not None:
-        yield Key("ports of namespace", port.namespace)
+    if port.stack is not None:
+        yield Key("ports of namespace", port.stack)
     if port.parent is not None:
         yield Key("subports", port.parent)
     yield from (Key("annexes", f"{kind}/{port.id}") for kind in port.annexes)

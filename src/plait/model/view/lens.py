@@ -159,10 +159,10 @@ class Lens:
     def ports_beside(self, id: str) -> tuple[Port, ...]:
         """Return the other ports of the container that has a port of this host, sorted by id."""
         port = self.port(id)
-        if port is None or port.namespace is None:
+        if port is None or port.stack is None:
             return ()
         return tuple(
-            each for each in self._sorted(Port, Key("ports of namespace", port.namespace)) if each.id != id
+            each for each in self._sorted(Port, Key("ports of namespace", port.stack)) if each.id != id
         )
 
     def networks_beside(self, id: str) -> tuple[str, ...]:

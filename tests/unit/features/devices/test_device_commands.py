@@ -234,3 +234,45 @@ def test_why_keeps_a_device_out_of_an_external_network_that_a_router_joins(plait
     ):
         plait.ok(*line.split())
     assert "nothing outside of Plait" in plait("why", "ana", "rack").out
+
+
+SEVERAL = FILE.replace("{network: web,", "{network: web, other-networks: [shop, blog],").replace(
+    "groups:\n",
+    "  blog: {subnets: [10.1.0.0/24], internal: true}\n  shop: {subnets: [10.2.0.0/24]}\ngroups:\n",
+)
+
+
+def test_the_ports_of_a_device_in_several_networks_change_together(plait, ana):
+    def ports(*fields):
+        return [[row[each] for each in fields] for row in plait.ok("port", "list", "-o", "json").json]
+
+    applies_at_once(plait, ana, SEVERAL % ONE)
+    assert ports("name", "groups") == [[name, ["admins"]] for name in ("ana", "ana-blog", "ana-shop")]
+    exported = plait("export").out
+    assert "ports:" not in exported
+    applies_at_once(plait, ana, exported, "--prune", "--yes")
+    plait.ok("host", "create", "h2")
+    assert plait("device", "set", "ana", "--host=h2", "--name=bob", "--no-groups").code == 0
+    assert ports("name", "host", "groups") == [[name, "h2", []] for name in ("bob", "bob-blog", "bob-shop")]
+    assert plait("group", "member", "add", "admins", "bob").code == 0
+    assert ports("groups") == [[["admins"]]] * 3
+    plait.ok("port", "delete", "bob-shop")
+    assert plait.ok("device", "show", "bob", "-o", "json").json["other_networks"] == ["blog"]
+    plait.ok("device", "delete", "bob")
+    assert (ports(), plait.audit()) == ([], [])
+
+
+def test_one_apply_takes_a_device_out_of_networks_and_prunes_them(plait, ana):
+    applies_at_once(plait, ana, SEVERAL % ONE)
+    applies_at_once(plait, ana, FILE % ONE, "--prune", "--yes")
+    assert plait.ok("network", "list", "-q").out.split() == ["web"]
+
+
+@pytest.mark.parametrize(
+    ("subnet", "says"),
+    [("10.0.0.128/25", "overlap in 10.0.0.128/25"), ("fd00::/64", "no IP version in common")],
+)
+def test_a_network_that_the_client_could_not_address_is_refused(plait, ana, subnet, says):
+    assert plait("network", "create", "other", "--subnet", subnet).code == 0
+    assert says in plait("device", "set", "ana", "--other-network", "other").err
+    assert plait.ok("port", "list", "-q").out.split() == ["ana"]

@@ -218,9 +218,8 @@ class Proxy:
                 lack = "serves no devices" if network in own else "has no port"
                 problems.append(f"it {lack} in the network of service {service.name!r}, {error}")
         lens, former = Lens(self._site.engine.view), {} if self._plan is None else self._plan.ports
-        plan = SitePlan(
-            lens, routes, services, own=own, devices={each.port for each in devices}, former=former
-        )
+        of_devices = {each.port for device in devices for each in device.ports}
+        plan = SitePlan(lens, routes, services, own=own, devices=of_devices, former=former)
         self._watched = watched | lens.reads
         upstreams = tuple(sorted(plan.upstreams.values()))
         wiring = Wiring(ends=ends, upstreams=upstreams, peers=self._peers(public.port), ports=plan.ports)
