@@ -107,6 +107,7 @@ _CORE = (
     *collection("/hosts/{host}", host),
     Resource("GET", P + "/host-uplink", host_uplink["show"]),
     Resource("PUT", "/host-uplink", host_uplink["enable"]),
+    Resource("PATCH", "/host-uplink", host_uplink["reserve"]),
     Resource("DELETE", "/host-uplink", host_uplink["disable"]),
     Resource("GET", "/controllers", controllers),
     Resource("GET", "/status", status),

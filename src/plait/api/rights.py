@@ -15,6 +15,7 @@ from plait.api.access.tokens import Caller, Role
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource
 from plait.model.entities import Network, Port, Subnet
+from plait.model.external import Publication, ReservedPorts
 from plait.model.numbers import Space
 from plait.model.routers import Router
 
@@ -58,6 +59,17 @@ def check_edit(project: str, edit: Edit, *, external: Collection[str], vnis: Spa
     for what in _privileges(edit, external, vnis):
         name = f" {edit.thing.name!r}" if hasattr(edit.thing, "name") else ""
         raise Forbidden(f"a member may not {what} ({edit.thing.kind}{name})", f"leave that out, or {_ASK}")
+
+
+def check_publication(publication: Publication, reserved: ReservedPorts) -> None:
+    """Raise Forbidden unless a member may publish this port on the host uplink."""
+    number = publication.public_number
+    if reserved.has_number(publication):
+        remedy = f"choose one outside of {', '.join(reserved.texts)}, or {_ASK}"
+        raise Forbidden(f"a member may not publish the hosts' reserved port {number}", remedy)
+    if reserved.has_address(publication):
+        remedy = f"name a host and one of its other addresses to listen on, or {_ASK}"
+        raise Forbidden(f"a member may not take port {number} of the hosts' loopback", remedy)
 
 
 def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[str]:

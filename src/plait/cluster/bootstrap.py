@@ -12,11 +12,12 @@ from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
+from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS
 from plait.model.codec import encode
 from plait.model.membership import Admission, ClusterSettings
 from plait.model.mesh import endpoint_text
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Put, Store
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, KeyAt, Put, Store
 from plait.store.etcd.admin import ROOT, EtcdAdmin
 from plait.store.open import split_url
 
@@ -114,6 +115,8 @@ class Founder:
         async with etcd.store(self.files) as store:
             if not self.takes_over:  # An existing cluster's networks keep their isolation.
                 await enable_host_uplink(store)
+                is_new = KeyAt(keys.SETTINGS, ABSENT)
+                await store.commit([is_new], [Put(keys.RESERVED_PORTS, encode(OF_NEW_CLUSTERS))])
             await store.commit(
                 [], [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted(self.host), encode(own))]
             )

@@ -244,6 +244,32 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
         return self.host if self.floating is None else f"{AT_FLOATING}{self.floating}"
 
 
+class ReservedPorts(Entity, frozen=True, kw_only=True, gc=False):
+    """The ports of the host uplink that only admins may publish: closed `ranges`, and all on `loopback`."""
+
+    kind: ClassVar[str] = "reserved ports"
+
+    ranges: tuple[tuple[int, int], ...] = ()
+    loopback: bool = False
+
+    def __post_init__(self) -> None:
+        for first, last in self.ranges:
+            checks.in_range(first, 1, 65535, "port")
+            checks.in_range(last, first, 65535, "last port")
+
+    @property
+    def texts(self) -> list[str]:
+        return [str(first) if first == last else f"{first}-{last}" for first, last in self.ranges]
+
+    def has_number(self, publication: Publication) -> bool:
+        return any(first <= publication.public_number <= last for first, last in self.ranges)
+
+    def has_address(self, publication: Publication) -> bool:
+        """A port at every address of a host also takes the connections to its loopback."""
+        addresses = (checks.ip(listener.address) for listener in publication.listeners)
+        return self.loopback and any(each.is_loopback or each.is_unspecified for each in addresses)
+
+
 class HostSnatAddresses(Entity, frozen=True, kw_only=True, gc=False):
     """The SNAT addresses of `host` on the external network `network`, at most one for each IP version."""
 

@@ -377,6 +377,9 @@ admitted = KeyPattern[str]("admitted/{host}")
 """A host that has a certificate; without this record it loses its user in etcd, and its connections."""
 ADMITTED = admitted.prefix()
 
+RESERVED_PORTS = ROOT + "reserved/host-uplink"
+"""The ports of the hosts that members of projects may not publish."""
+
 api_token = KeyPattern[str]("api/token/{name}")
 """A token of the API, with its hash."""
 API_TOKENS = api_token.prefix()

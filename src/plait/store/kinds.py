@@ -16,7 +16,7 @@ from plait import features
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
-from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
 from plait.model.mesh import MeshHost
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
@@ -228,6 +228,7 @@ _CORE = (
     # -- The cluster's own state
     RecordKind(keys.STORE + "{what}", LOCAL | BUNDLED),
     RecordKind(keys.CLUSTER + "{what}", LOCAL),
+    RecordKind(keys.ROOT + "reserved/{what}", BUNDLED, ReservedPorts),
     RecordKind(keys.admitted.pattern, LOCAL | BUNDLED),
     RecordKind(keys.claim.pattern, LOCAL | BUNDLED),
     RecordKind(keys.elected.pattern, LOCAL | BUNDLED),

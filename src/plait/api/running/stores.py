@@ -24,13 +24,15 @@ import msgspec
 
 from plait.api.access.audit import AuditEntry, edits_of
 from plait.api.problems import Changed
-from plait.api.rights import check_edit
+from plait.api.rights import check_edit, check_publication
 from plait.intent import Intent, NotFound
+from plait.intent.external.reserved_ports import read_reserved
 from plait.intent.lookup import listing
 from plait.intent.lookup.names import record_key
-from plait.intent.lookup.physical_networks import external_networks
+from plait.intent.lookup.physical_networks import external_networks, find_host_uplink
 from plait.model.codec import decode, encode
 from plait.model.entities import Subnet
+from plait.model.external import Publication
 from plait.model.numbers import Space
 from plait.model.routers import Router
 from plait.store import keys
@@ -148,6 +150,10 @@ class RestrictedStore(StoreProxy):
             self._external = await external_networks(self._store)
         for edit in await edits_of(self._store, compares, writes):
             check_edit(self._project, edit, external=self._external, vnis=self._vnis)
+            if isinstance(edit.after, Publication) and (edit.changes("listeners") or edit.changes("host")):
+                uplink, reserved = await find_host_uplink(self._store), await read_reserved(self._store)
+                if uplink and reserved and edit.after.network == uplink.id:
+                    check_publication(edit.after, reserved)
         return await self._store.commit(compares, writes)
 
 

@@ -25,6 +25,7 @@ from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
 from plait.intent.commit.allocation import address_usage
 from plait.intent.errors import counted, some
+from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
 from plait.intent.lookup import listing
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
@@ -205,7 +206,7 @@ async def store(facts: Facts) -> Results:
 
 
 async def records(facts: Facts) -> Results:
-    """No claim is leaked, missing or doubled, and subnets have addresses left."""
+    """No claim is leaked, missing or doubled, subnets have addresses left, and members no reserved port."""
     facts.need_cluster()
     async with opened_store(facts.config) as opened:
         faults = await audit(opened)
@@ -213,6 +214,15 @@ async def records(facts: Facts) -> Results:
         faults = sorted({*faults} & {*await audit(opened)}) if faults else []
         usage = await address_usage(opened)
         subnets = await listing.subnets(opened, None)
+        reserved = await read_reserved(opened)
+        held = await held_by_members(opened, reserved or OF_NEW_CLUSTERS)
+    if held:
+        ports = some("port", sorted(f"{each.project}/{each.shown_name}" for each in held))
+        remedy = "'plait unpublish' those that no admin has published"
+        yield advice(
+            f"projects with members have {ports}, on the hosts' loopback or with a number for admins",
+            remedy if reserved else f"{remedy}, and run 'plait host-uplink reserve --port 1-1023 --loopback'",
+        )
     for fault in faults[:_FAULTS_SHOWN]:
         remedy = "recreate the object, or restore a backup; 'plait audit' lists all such faults"
         yield error(fault, remedy)
