@@ -67,3 +67,34 @@ def set_hidden(page, is_hidden):
 
 def overflows(page, selector):
     return page.locator(selector).evaluate("box => box.scrollWidth > box.clientWidth")
+
+
+_CONFUSIONS = """() => {
+    const origin = document.querySelector(".canvas svg").getBoundingClientRect();
+    const lines = [...document.querySelectorAll(".line")].map((line) => {
+        const path = line.lastElementChild;
+        const length = path.getTotalLength() / 2;
+        const points = Array.from({length}, (_, at) => path.getPointAtLength(2 * at));
+        return {key: line.dataset.key, points};
+    });
+    const found = [];
+    for (const {key, points} of lines) {
+        for (const other of lines.filter((each) => each.key < key)) {
+            const isShared = (a) => other.points.some((b) => Math.hypot(a.x - b.x, a.y - b.y) < 2);
+            const isMerged = points.filter(isShared).length > 15 || isShared(points.at(-1));
+            if (isMerged) found.push(`${key} merges with ${other.key}`);
+        }
+        for (const above of document.querySelectorAll(".box, .edge:not(.hidden)")) {
+            const {left, right, top, bottom} = above.getBoundingClientRect();
+            const isBelow = ({x, y}) =>
+                left < x + origin.x && x + origin.x < right && top < y + origin.y && y + origin.y < bottom;
+            if (above.dataset.key !== key && points.some(isBelow)) found.push(`${above.title} covers ${key}`);
+        }
+    }
+    return found;
+}"""
+
+
+def confusions(page):
+    """Return where the browser has drawn two lines as one, or a line below a box or another's label."""
+    return page.evaluate(_CONFUSIONS)

@@ -7,7 +7,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 from playwright.sync_api import expect
-from tests.page.sites import MARKUP, Site, overflows, set_hidden
+from tests.page.sites import MARKUP, Site, confusions, overflows, set_hidden
 from tests.support import scenery
 from tests.support.reports import Reporter
 
@@ -92,6 +92,15 @@ def test_flows_fold_into_boxes_and_a_drop_differs_in_shape(watch):
     expect(view.page.locator(".box[title=app]")).to_contain_text("×38 · orders")
     expect(view.page.locator(".line.drop")).not_to_have_css("stroke-dasharray", "none")
     expect(view.page.locator(".line.allow").first).to_have_css("stroke-dasharray", "none")
+
+
+def test_lines_to_one_box_stay_apart_and_no_label_covers_another_line(watch):
+    view = watch()
+    view.send(
+        SQL, HTTP, SMTP, SSH, "allow mail-1 db-1 tcp 5432 ingress db", "drop web-1 db-1 tcp 5432 ingress db"
+    )
+    expect(view.rows).to_have_count(6)
+    assert confusions(view.page) == []
 
 
 def test_a_connection_counts_once_and_only_if_its_receiver_allows_it(watch):

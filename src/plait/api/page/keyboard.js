@@ -19,7 +19,7 @@ export function onKey(event, tabs) {
   } else if (key === "ArrowDown" && target.id === "search") move(target, DIRECTIONS[key]);
   else if (isTyping) return;
   else if (key === "/") document.getElementById("search").select();
-  else if (tabs[key - 1]) go({ view: tabs[key - 1].name });
+  else if (tabs[key]) go({ view: tabs[key].name });
   else if (!(key in DIRECTIONS) || target.closest("aside") || !move(target, DIRECTIONS[key])) return;
   event.preventDefault();
 }

@@ -9,7 +9,7 @@
 
 import { render } from "./vendor/preact.js";
 import { useLayoutEffect, useMemo } from "./vendor/hooks.js";
-import { go, useAddress } from "./data/address.js";
+import { go, href, useAddress } from "./data/address.js";
 import { Cluster, matcher } from "./data/cluster.js";
 import { useLive } from "./data/live.js";
 import { problemsOf, useVerdict } from "./data/problems.js";
@@ -18,6 +18,7 @@ import { useWatcher } from "./data/watcher.js";
 import { onKey } from "./keyboard.js";
 import { Panel } from "./panel/panel.js";
 import { Empty, Failure, html, selection } from "./parts.js";
+import { Applications, hasApplications } from "./views/applications.js";
 import { Endpoints } from "./views/endpoints.js";
 import { Events } from "./views/events.js";
 import { Header, Health } from "./views/header.js";
@@ -28,8 +29,9 @@ import { TrafficScreen, watchedProject } from "./views/traffic.js";
 import { Why } from "./views/why.js";
 
 const TABS = [
-  { name: "map", label: "Map", View: NetworkMap },
-  { name: "endpoints", label: "Endpoints", View: Endpoints },
+  { name: "applications", label: "Applications", View: Applications },
+  { name: "map", label: "Map", View: NetworkMap, folds: true },
+  { name: "endpoints", label: "Endpoints", View: Endpoints, folds: true },
   { name: "rules", label: "Rules", View: Rules },
   { name: "why", label: "Why?", View: Why },
   { name: "events", label: "Events", View: Events },
@@ -49,11 +51,17 @@ function Workspace({ session }) {
   const verdict = useVerdict(live.rows);
   const found = JSON.stringify(verdict.value?.problems);
   const cluster = useMemo(() => new Cluster(live.rows ?? [], project, verdict.value), [live.rows, project, found]);
+  const folded = useMemo(() => {
+    const rows = live.rows?.filter((row) => !cluster.isPlumbing(row));
+    return rows?.length === live.rows?.length ? cluster : new Cluster(rows, project, verdict.value);
+  }, [cluster]);
+  const shown = address.parts ? cluster : folded;
+  const first = useMemo(() => TABS[hasApplications(cluster) ? 0 : 1], [!live.rows]);
   const problems = useMemo(() => problemsOf(cluster, verdict.value), [cluster]);
-  const tab = TABS.find((each) => each.name === address.view) ?? TABS[0];
+  const tab = TABS.find((each) => each.name === address.view) ?? first;
   const matches = matcher(address);
-  const watcher = useWatcher(watchedProject(cluster), cluster, tab.name === "traffic");
-  const shared = { address, cluster, live, matches, problems, session, tab, verdict, watcher };
+  const watcher = useWatcher(watchedProject(folded), cluster, tab.name === "traffic");
+  const shared = { address, cluster, folded, live, matches, problems, session, shown, tab, verdict, watcher };
 
   useLayoutEffect(() => {
     const listener = (event) => onKey(event, TABS);
@@ -67,11 +75,11 @@ function Workspace({ session }) {
   }
 
   return html`
-    <${Header} ...${shared} tabs=${TABS} onSearch=${selectBest} />
+    <${Header} ...${shared} cluster=${shown} tabs=${TABS} onSearch=${selectBest} />
     ${
       live.rows
         ? html`
-          <${Health} ...${shared} />
+          <${Health} ...${shared} cluster=${shown} />
           <div class="workspace" data-stale=${Boolean(live.outage)}>
             <${tab.Screen ?? Screen} ...${shared} />
           </div>`
@@ -82,8 +90,13 @@ function Workspace({ session }) {
 
 /** A tab's view beside the panel. A tab with a `Screen` of its own draws both. */
 function Screen(shared) {
-  const { name, View } = shared.tab;
-  return html`<main key=${name} class="view-${name}"><${View} ...${shared} /></main><${Panel} ...${shared} />`;
+  const { address, cluster, folded, shown, tab } = shared;
+  const toggle = html`<a class="quiet" href=${href({ parts: address.parts ? null : "shown" })}>
+    ${address.parts ? "Hide" : "Show"} Plait's own routers, networks and ports</a>`;
+  return html`<main key=${tab.name} class="view-${tab.name}">
+      <${tab.View} ...${shared} cluster=${tab.folds ? shown : cluster} />${tab.folds && folded !== cluster && toggle}
+    </main>
+    <${Panel} ...${shared} />`;
 }
 
 render(html`<${Page} />`, document.getElementById("page"));

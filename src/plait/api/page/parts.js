@@ -4,7 +4,7 @@ import htm from "./vendor/htm.js";
 import { h } from "./vendor/preact.js";
 import { useState } from "./vendor/hooks.js";
 import { href } from "./data/address.js";
-import { keyOf } from "./data/cluster.js";
+import { keyOf, shownName } from "./data/cluster.js";
 
 export const html = htm.bind(h);
 
@@ -29,7 +29,7 @@ export const Mark = ({ state }) => html`<i class="mark ${state}" role="img" aria
 export const State = ({ state }) => html`<span class="named"><i class="mark ${state}"></i>${state}</span>`;
 
 /** A link that selects an object; only its `name` if the object is not visible. */
-export function Link({ row, name = row?.container ?? row?.name }) {
+export function Link({ row, name = row && shownName(row) }) {
   if (!row) return html`<span>${name}</span>`;
   return html`<a class="named" href=${href(selection(row))} title=${row.title}>
     ${row.state && html`<${Mark} state=${row.state} />`}${name}

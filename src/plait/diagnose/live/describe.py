@@ -105,6 +105,8 @@ def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
         **identity(port),
         title=port.title or None,
         container=port.container_name,
+        of_device=port.of_device,
+        auxiliary=port.is_auxiliary,
         workload=port.workload,
         network=lens.name(keys.network(port.network), port.project),
         addresses=port.ips,
@@ -199,6 +201,7 @@ def _rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.RuleSummary:
 def _service(lens: RecordLens, service: Service) -> summaries.ServiceSummary:
     return summaries.ServiceSummary(
         **identity(service),
+        auxiliary=service.is_auxiliary,
         network=lens.name(keys.network(service.network), service.project),
         addresses=service.ips,
         ports=tuple(f"{each.number}/{each.protocol}" for each in service.ports),

@@ -129,10 +129,15 @@ class RuleSummary(Summary, frozen=True, kw_only=True, tag="rule"):
 
 
 class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
-    """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run."""
+    """A port. `silent`: its host has not reported it; `unknown`: its host's agent does not run.
+
+    `auxiliary`: it is a proxy's. `of_device`: the name of a device that has several ports.
+    """
 
     title: str | None
     container: str | None
+    of_device: str | None
+    auxiliary: bool
     workload: str | None
     network: str
     addresses: tuple[str, ...]
@@ -146,8 +151,9 @@ class PortSummary(Summary, frozen=True, kw_only=True, tag="port"):
 
 
 class ServiceSummary(Summary, frozen=True, kw_only=True, tag="service"):
-    """A service, with `ports` like `80/tcp`."""
+    """A service, with `ports` like `80/tcp`. Plait has created an `auxiliary` one for a site."""
 
+    auxiliary: bool
     network: str
     addresses: tuple[str, ...]
     ports: tuple[str, ...]

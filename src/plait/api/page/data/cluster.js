@@ -1,6 +1,8 @@
 // The rows of the topology with indexes, and the search in them.
 
 const WORST_FIRST = ["dead", "error", "held", "degraded", "unknown", "down", "silent", "up", "ok"];
+const OWN_PROJECT = "plait";
+const OWN_ROUTER = /^docker-[0-9a-f]{8}$/;
 const SELECTABLE = ["port", "service", "network", "host", "router", "group"];
 
 /** Compare names as people do: h2 comes before h10. */
@@ -8,10 +10,10 @@ export const compare = new Intl.Collator("en", { numeric: true }).compare;
 export const bySeverity = (one, other) => WORST_FIRST.indexOf(one.state) - WORST_FIRST.indexOf(other.state);
 export const keyOf = (row) => `${row.kind}:${row.id}`;
 /** Return the name by which users know an object: a port goes by its container. */
-export const shownName = (row) => row.container ?? row.name;
+export const shownName = (row) => row.container ?? row.of_device ?? row.name;
 /** Return one port for each container, and all other ports. */
 export const unitsOf = (ports) => [
-  ...Map.groupBy(ports, (port) => (port.container ? `${port.host} ${port.container}` : port.id)).values(),
+  ...Map.groupBy(ports, (port) => (port.container ? `${port.host} ${port.container}` : shownName(port))).values(),
 ].map((own) => own.toSorted(bySeverity)[0]);
 /** Return the name that means all ports of a port's container in requests; nothing for other ports. */
 export const containerRef = ({ container, host }) => container && `container:${container}${host ? `@${host}` : ""}`;
@@ -32,6 +34,24 @@ export class Cluster {
       .sort((one, other) => compare(shownName(one), shownName(other)));
     this.#kinds = Map.groupBy(own, (row) => row.kind);
     this.#complete(verdict?.problems ?? []);
+  }
+
+  /** Whether Plait has created an object for itself. One that is failing has to be seen, and does not count. */
+  isPlumbing(row) {
+    if (this.project === OWN_PROJECT || row.state === "error") return false;
+    return row.project === OWN_PROJECT || row.auxiliary || (row.kind === "router" && OWN_ROUTER.test(row.name));
+  }
+
+  /** Return the ports that a site, a floating IP or a published port forwards to. */
+  behind({ port, service, project }) {
+    const names = service ? this.of({ project, name: service }, "backend", "service").map((each) => each.name) : [port];
+    return names.flatMap((name) => this.named("port", name, project) ?? []);
+  }
+
+  /** Return the sites that a port serves. */
+  sitesOf(port) {
+    const services = this.of(port, "backend", "name").map(({ project, service }) => ({ project, name: service }));
+    return services.flatMap((service) => this.of(service, "http-route", "service"));
   }
 
   /** Give ports and services their addresses and ports `outside`, and services the state of their problem. */
@@ -66,9 +86,11 @@ export class Cluster {
     return this.#index(kind, field).get(qualified(owner.project, owner.name)) ?? [];
   }
 
-  /** Return the other ports of a port's container. */
-  beside({ id, project, container, host }) {
-    const namesakes = container ? this.of({ project, name: container }, "port", "container") : [];
+  /** Return the other ports of a port's container or device. */
+  beside(port) {
+    const { id, project, host } = port;
+    const field = ["container", "of_device"].find((each) => port[each]);
+    const namesakes = field ? this.of({ project, name: port[field] }, "port", field) : [];
     return namesakes.filter((each) => each.host === host && each.id !== id);
   }
 

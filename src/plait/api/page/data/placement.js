@@ -19,10 +19,12 @@ export class Placement {
   /** `{column, row, side}` by the key of a box. */
   places = new Map();
   columns = 5;
+  /** The rows that were taken after `arrange`. They fill the screen, and later ones are added below. */
+  rows = 0;
 
   /** Place all boxes anew, by simulated annealing. `size`: the number of boxes that the project may get. */
   arrange(boxes, links, size) {
-    this.columns = size > 3 ? 6 : 5;
+    this.columns = size > 6 ? 6 : 5;
     this.places = new Map();
     const byKey = boxes.toSorted((one, other) => (one.key < other.key ? -1 : 1));
     const foremost = byKey.toSorted((one, other) => other.hasDrops - one.hasDrops || other.weight - one.weight);
@@ -46,6 +48,7 @@ export class Placement {
     }
     const top = Math.min(...places.map((place) => place.row));
     for (const place of places) place.row -= top;
+    this.rows = Math.max(0, ...places.map((place) => place.row + 1));
   }
 
   /** Free the places of boxes that are gone, and place the new ones. */

@@ -104,9 +104,10 @@ function Overview({ graph, seen }) {
 function Box({ box, graph, seen: { boxes } }) {
   const entrances = boxes.entrances.filter(({ from, to }) => [from.key, to.key].includes(box.key));
   const behind = entrances.flatMap(({ to, port }) => boxes.portsOf(to).filter(({ name }) => name === port));
-  const ports = unitsOf(box.side === "in" ? behind : boxes.portsOf(box));
+  const isEntrance = box.side === "in" && box.kind !== "device";
+  const ports = unitsOf(isEntrance ? behind : boxes.portsOf(box));
   const facts = {
-    [box.side === "in" ? "Forwards to" : "Endpoints"]: ports.sort((one, other) => compare(one.name, other.name)),
+    [isEntrance ? "Forwards to" : "Endpoints"]: ports.sort((one, other) => compare(one.name, other.name)),
     Services: boxes.servicesOf(box),
     Entrances: box.side === "inner" && [...new Set(entrances.map(({ from }) => from.name))],
   };

@@ -50,6 +50,7 @@ const KINDS = {
     Addresses: port.addresses.map(mono),
     "Floating IPs": of("floating").map((each) => mono(each.address)),
     "Published ports": of("published").map(published),
+    Sites: cluster.sitesOf(port).map((site) => site.name),
     Network: link("network", port.network),
     "Other networks": cluster
       .beside(port)
@@ -58,9 +59,11 @@ const KINDS = {
     "Security groups": port.groups.length
       ? port.groups.map((name) => cluster.named("group", name, port.project))
       : "none",
-    Services: of("backend", "name").map((each) => link("service", each.service)),
+    Services: of("backend", "name")
+      .filter((each) => !cluster.named("service", each.service, port.project)?.auxiliary)
+      .map((each) => link("service", each.service)),
     "Rate limits": [rate("ingress", port.qos?.ingress_kbit_s), rate("egress", port.qos?.egress_kbit_s)],
-    Port: port.container && mono(port.name),
+    Port: (port.container ?? port.of_device) && mono(port.name),
     MAC: mono(port.mac),
     Device: mono(port.device),
   }),

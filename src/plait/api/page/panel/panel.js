@@ -1,6 +1,7 @@
 // The right side: the selected object, or else the problems.
 
 import { href } from "../data/address.js";
+import { shownName } from "../data/cluster.js";
 import { columnsOf, placer } from "../data/layout.js";
 import { Links, Mark, Message, html, joined, question, selection, useLimit } from "../parts.js";
 import { Facts, factsOf } from "./facts.js";
@@ -11,7 +12,7 @@ const HINT = "Select an endpoint to see who may reach it, and its connections an
 const CAPTIONS = { port: "endpoint", group: "security group", service: "load-balanced service" };
 const KEYS = [
   ["/", "search"],
-  ["1–6", "views"],
+  ["0–6", "views"],
   ["↑↓←→", "move"],
   ["Enter", "select"],
   ["Esc", "clear"],
@@ -23,7 +24,7 @@ export function Panel({ address, cluster, live, problems, verdict }) {
   const { caption, name, facts } = row
     ? {
         caption: joined(CAPTIONS[row.kind] ?? row.kind, row.project),
-        name: row.container ?? row.name,
+        name: shownName(row),
         facts: factsOf(cluster, row),
       }
     : (cellOf(cluster, address) ?? { name: "Not found", caption: "deleted, or of another project", facts: {} });

@@ -17,6 +17,9 @@ export const KINDS = {
   service: "service",
   network: "network",
   port: "endpoint",
+  device: "laptop or phone",
+  "http-route": "visitors by HTTPS",
+  proxy: "sites for devices",
   floating: "floating IP",
   published: "published port",
   entrances: "one of these entrances",
@@ -32,9 +35,9 @@ export const KINDS = {
 export const inspection = (key) => ({ edge: key, select: null });
 
 export function Graph({ address, graph: { boxes, links }, placement, seen, watcher }) {
-  const [area, width] = useWidth();
+  const [area, available] = useSize();
   const [pointed, point] = useState(null);
-  const geometry = new Geometry(placement, width);
+  const geometry = new Geometry(placement, available, links);
   const names = new Map(boxes.map((box) => [box.key, box.name]));
 
   const near = (key) => links.filter((link) => touches(link, key));
@@ -95,17 +98,21 @@ export const touches = (link, key) =>
 const pixels = (sizes) => Object.fromEntries(Object.entries(sizes).map(([name, size]) => [name, `${size}px`]));
 const classOf = (link) => (link.isDrop ? "drop" : link.edges.length ? "allow" : "idle");
 
-function useWidth() {
+function useSize() {
   const area = useRef();
   const [width, setWidth] = useState(0);
+  const [height, setHeight] = useState(0);
   useLayoutEffect(() => {
-    const measure = () => setWidth(area.current.clientWidth);
+    const measure = () => {
+      setWidth(area.current.clientWidth);
+      setHeight(area.current.offsetHeight);
+    };
     const observer = new ResizeObserver(measure);
     observer.observe(area.current);
     measure();
     return () => observer.disconnect();
   }, []);
-  return [area, width];
+  return [area, { width, height }];
 }
 
 function Ends() {
@@ -156,7 +163,7 @@ function Label({ link, label: { size, ...place }, names, selects }) {
   const ends = `${names.get(link.from)} to ${names.get(link.to)}`;
   const amount = counted(sumOf(link.edges), link.isDrop ? "drop" : "connection");
   const text = `${ends}, ${link.isDrop ? "dropped" : "allowed"}: ${servicesOf(link.edges)}`;
-  return html`<a class="edge ${classOf(link)} ${size}" style=${pixels(place)} aria-label=${text}
+  return html`<a class="edge ${classOf(link)} ${size}" style=${pixels(place)} aria-label=${text} data-key=${link.key}
     title=${joined(text, amount)} ...${selects(link.key)}>
     ${link.isDrop && html`<i class="mark drop"></i>`}${size === "own" && "↻"}
     ${size === "full" && servicesOf(link.edges).replace(/ \+\d+$/, "…")}

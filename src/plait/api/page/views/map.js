@@ -133,9 +133,15 @@ function entrances(cluster, network, link) {
   const isUnshown = (each) => !cluster.named("network", each.network, each.project);
   return [...of(network), ...ofTargets.flatMap(of).filter(isUnshown)].map((each) => {
     const target = cluster.named(each.service ? "service" : "port", each.service ?? each.port, each.project);
-    const text = `${each.address ?? each.published}${target ? ` → ${target.name}` : ""}`;
+    const text = `${each.address ?? each.published}${target ? ` → ${shownName(target)}` : ""}`;
     return { row: target ?? network, text, attributes: link(keyOf(target ?? network), [each]) };
   });
+}
+
+function sites(cluster, network, link) {
+  const ports = cluster.of(network, "port");
+  const served = new Map(ports.flatMap((port) => cluster.sitesOf(port).map((site) => [site, port])));
+  return [...served].map(([site, port]) => ({ row: site, text: site.name, attributes: link(keyOf(port), [site]) }));
 }
 
 function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
@@ -151,6 +157,7 @@ function NetworkLine({ cells, cluster, columns, detail, lanes, link, row }) {
       ${row.external && html`<span class="tag">external</span>`}
       ${!row.enabled && html`<span class="tag">disabled</span>`}
       <${Tags} all=${cluster.of(row, "service").map(service)} />
+      <${Tags} all=${sites(cluster, row, link)} />
       <${Tags} all=${entrances(cluster, row, link)} />
     <//>
     ${columns.map((column) => cell(cells.get(column), { column, detail, link, network: row }))}

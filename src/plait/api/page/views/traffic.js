@@ -24,7 +24,7 @@ export function watchedProject(cluster) {
 
 export function TrafficScreen(shared) {
   if (shared.watcher) return html`<${Watched} key=${shared.watcher.project} ...${shared} />`;
-  const projects = [...Map.groupBy(shared.cluster.all("port"), (port) => port.project)].sort();
+  const projects = [...Map.groupBy(shared.shown.all("port"), (port) => port.project)].sort();
   const choice = ([project, ports]) =>
     html`<a class="button" href=${href({ project })}>${project} · ${counted(ports.length, "endpoint")}</a>`;
   return html`<main>

@@ -1,0 +1,108 @@
+// What users have made, by the names that they gave it: sites, Compose projects with their containers, and devices.
+
+import { projectPath, useResource, useTicks } from "../data/api.js";
+import { compare, unitsOf } from "../data/cluster.js";
+import { Empty, Failure, Link, Links, Mark, NoMatch, Table, counted, html, joined, useLimit } from "../parts.js";
+
+const INTERVAL_MS = 5000;
+const MARKS = { ok: "up", connected: "up", idle: "silent", expired: "deny", down: "down", unknown: "unknown" };
+
+const containersOf = (cluster) => cluster.all("port").filter((port) => port.container);
+const distinct = (values) => [...new Set(values)].sort(compare);
+
+export const hasApplications = (cluster) =>
+  [containersOf(cluster), cluster.all("http-route"), cluster.all("device")].some((rows) => rows.length);
+
+export function Applications({ cluster, folded, matches }) {
+  const isFound = (port) => [port, ...cluster.sitesOf(port)].some(matches);
+  const cards = (Card, rows, titleOf) =>
+    [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
+      ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} />`,
+    );
+  const [shown, more] = useLimit(
+    [
+      ...cards(Sites, cluster.all("http-route").filter(matches), () => "Sites"),
+      ...cards(Application, unitsOf(containersOf(cluster).filter(isFound)), (port) => composeOf(port) ?? "Containers"),
+      ...cards(Devices, cluster.all("device").filter(matches), () => "Devices"),
+    ],
+    20,
+  );
+  if (!hasApplications(cluster)) {
+    return html`<${Empty} title="No containers, sites or devices yet"><p>The map has all other endpoints.</p><//>`;
+  }
+  return shown.length ? [shown, more] : html`<${NoMatch} />`;
+}
+
+const composeOf = (port) => port.workload?.match(/^(.*)\//)?.[1];
+
+/** `cells` returns the cells of an item's row. */
+function Card({ title, about, heads, items, cells, error }) {
+  const [shown, more] = useLimit(items, 30);
+  return html`<section class="card application" aria-label=${title}>
+    <div class="card-head"><h2>${title}</h2><small>${about}</small></div>
+    <${Failure} error=${error} />
+    <${Table} heads=${heads}>
+      ${shown.map((item) => html`<tr>${cells(item).map((cell) => html`<td>${cell}</td>`)}</tr>`)}
+    <//>
+    ${more}
+  </section>`;
+}
+
+const networkLinks = (cluster, names, project) =>
+  html`<${Links} rows=${names.flatMap((name) => cluster.named("network", name, project) ?? [])} />`;
+
+function Application({ cluster, rows, title }) {
+  const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
+  function cells([name, containers]) {
+    const ports = containers.flatMap((port) => [port, ...cluster.beside(port)]);
+    const [{ project }] = ports;
+    const backends = ports.flatMap((port) => cluster.of(port, "backend", "name"));
+    const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
+    const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
+    return [
+      html`<b>${name}</b>`,
+      html`<${Links} rows=${containers} limit=${4} />`,
+      networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
+      distinct(ports.map((port) => port.host)).join(", "),
+      joined(distinct(sites), distinct(targets.flatMap((row) => row?.outside ?? []))),
+    ];
+  }
+  return html`<${Card} title=${title} items=${services} cells=${cells}
+    about=${joined(composeOf(rows[0]) && "Compose project", counted(rows.length, "container"))}
+    heads=${["Service", "Containers", "Networks", "Hosts", "Open at"]} />`;
+}
+
+/** Return the rows with the fields of their listing, whose states come from reports that cause no events. */
+function useListed(rows, resource) {
+  const { value, error } = useResource(projectPath(rows[0].project, resource), useTicks(INTERVAL_MS));
+  const listed = new Map(value?.items.map((each) => [each.id, each]));
+  return { items: rows.map((row) => ({ state: "unknown", ...listed.get(row.id), ...row })), error };
+}
+
+const stateOf = ({ state, reason }) => html`<span class="named" title=${reason}>
+  <${Mark} state=${MARKS[state] ?? "error"} />${state.replace(/^site-/, "").replaceAll("-", " ")}</span>`;
+
+function Sites({ cluster, rows, title }) {
+  const clients = ({ allow }) => (!allow.length || allow.includes("all") ? "everybody" : allow.join(", "));
+  const cells = (site) => [
+    html`<b>${site.name}</b>`,
+    html`<${Links} rows=${cluster.behind(site)} limit=${4} />`,
+    site.allow && `${clients(site)}${site.users.length ? ", with a password" : ""}`,
+    stateOf(site),
+    site.expires?.slice(0, 10),
+  ];
+  return html`<${Card} title=${title} about="served by HTTPS" cells=${cells} ...${useListed(rows, "http-routes")}
+    heads=${["Name", "Served by", "Visitors", "State", "Certificate expires"]} />`;
+}
+
+function Devices({ cluster, rows, title }) {
+  const cells = (device) => [
+    html`<${Link} row=${cluster.named("port", device.name, device.project)} name=${device.name} />`,
+    device.groups?.join(", "),
+    networkLinks(cluster, [device.network, ...device.other_networks], device.project),
+    stateOf(device),
+    device.expires ? new Date(device.expires).toLocaleString("sv") : "never",
+  ];
+  return html`<${Card} title=${title} about="laptops and phones" cells=${cells} ...${useListed(rows, "devices")}
+    heads=${["Name", "Security groups", "Networks", "State", "Expires"]} />`;
+}
