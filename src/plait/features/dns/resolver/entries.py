@@ -41,6 +41,7 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     of the networks `beside` it, where the same container is.
 
     `port`, an id, and `restriction` are those of the port by which that container connects to the outside.
+    `has_foreign_egress`: see `Port`.
     """
 
     network: str
@@ -48,6 +49,7 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     other_names: OtherNames = OtherNames.FORWARD
     restriction: Restriction | None = None
     port: str = ""
+    has_foreign_egress: bool = False
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

@@ -81,7 +81,7 @@ class Scope:
         self.answers: dict[object, object] = {}
         self.networks = (client.network, *index.other_networks(client))
         beside = [index.networks[id] for id in client.beside if id in index.networks]
-        self.is_internal = all(network.is_internal for network in (own, *beside))
+        self.is_internal = not client.has_foreign_egress and all(each.is_internal for each in (own, *beside))
         self.other_names = client.other_names
         self._zone = index.zone
         self._near = near
@@ -245,7 +245,9 @@ class NameIndex:
 
     def _changed(self, key: EntryKey, before: Entry | None, after: Entry | None) -> None:
         if isinstance(after, Client):
-            self._shared[int(key.id)] = Client(after.network, after.beside, after.other_names)
+            self._shared[int(key.id)] = Client(
+                after.network, after.beside, after.other_names, has_foreign_egress=after.has_foreign_egress
+            )
         elif isinstance(before, Client):
             del self._shared[int(key.id)]
         if key.kind == NETWORK:
