@@ -16,15 +16,14 @@ a_laptop_joins() {
     : >"$place/laptop/resolv.conf"
     # shellcheck disable=SC2016
     install <(printf '#!/bin/sh\n[ "$1" != -a ] || cat >resolv.conf\n') "$place/laptop/resolvconf"
+    follow $page '^## Add a device'
     on h2 <<'END'
-plait group create admins
 plait group create database
 plait rule add database --group admins --protocol tcp --port 5432
 ip netns add database
 plait port plug database --network web --netns database --group database
 systemd-run --quiet --unit=database ip netns exec database python3 -m http.server -d /var/tmp 5432
 END
-    follow $page '^# Connect'
     on h1 <<<'plait cluster firewall'
     on h1 <<<'cat ana.conf' >"$place/laptop/ana.conf"
     on_laptop "$(block $page "$(grep -n '^```sh laptop' $page | cut -d: -f1)")"

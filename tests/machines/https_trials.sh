@@ -11,7 +11,7 @@ a_name_is_served_by_https() {
     offer_caddy 'h1 h2'
     stop_the_shop
     sed "s|^plait proxy setup .*|& --ca https://$acme_host:14000/dir --ca-file pebble.crt|" $how_to >"$place/https.md"
-    follow "$place/https.md" '^# Serve a host name'
+    follow "$place/https.md" '^## Set up a site'
     within 60 "both proxies serve the name" both_proxies_answer
     say "h1 reboots, and is set up a second time"
     reboot_host h1

@@ -14,6 +14,8 @@ from plait.lab import directory
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
+from plait.lab.internet.laptop import LAPTOP, LabLaptop
+from plait.lab.internet.servers import PROGRAMS, start_internet
 from plait.lab.journal import Journal
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR, FAR_V4, FAR_V6, GATEWAY_V4, GATEWAY_V6, SUBNET_V4, SUBNET_V6
@@ -89,6 +91,11 @@ def lab(ctx: click.Context) -> None:
     help="The number of hosts that are each behind a NAT. This turns on encryption.",
 )
 @click.option("--docker", is_flag=True, help="Give the hosts Docker, with an image called 'lab'.")
+@click.option(
+    "--internet",
+    is_flag=True,
+    help="Add a DNS server, a CA, an HTTPS proxy on h1, and a laptop; implies --cluster.",
+)
 @click.option("--no-agents", is_flag=True, help="Do not start the agents; start them yourself.")
 @click.option(
     "--controllers",
@@ -107,10 +114,15 @@ def up(
     encryption: bool,
     hidden: int,
     docker: bool,
+    internet: bool,
     no_agents: bool,
     controllers: int,
 ) -> None:
     """Create a lab, and start an agent on every host."""
+    if internet:
+        refuse_given("outside", "hidden", "v6_underlay", "no_agents", "controllers", beside="--internet")
+        require(*PROGRAMS)
+        cluster = True
     if controllers and (cluster or encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
     made = Lab.up(
@@ -128,12 +140,16 @@ def up(
     try:
         if controllers:
             made.pool.start(controllers=controllers, docker=docker)
+        elif internet:
+            made.start_agents(docker=docker, dns_upstreams=FAR_V4)
         elif not no_agents:
             made.start_agents(docker=docker)
         if not controllers:
             made.enable_host_uplink()
         if docker:
             start_engines(made.hosts.values(), AS_INSTALLED)
+        if internet:
+            start_internet(made)
         made.journal.keep()
     except BaseException:
         made.down()
@@ -148,6 +164,10 @@ def up(
     if made.settings.provider:
         addresses = ", ".join(each.address for each in made.hosts.values())
         lines.append(f"the hosts have {addresses}; behind their gateway is {FAR!r}, at {FAR_V4} and {FAR_V6}")
+    if internet:
+        lines.append(
+            f"*.example.com is h1, which has a proxy; *.example.net is {FAR!r}; {LAPTOP!r} is a client"
+        )
     lines.append(f"next: eval $(plait lab env --name {made.name})")
     _printer().answer({"name": made.name, "hosts": list(made.hosts), "store": made.settings.store_url}, lines)
 
@@ -228,14 +248,17 @@ def list_labs() -> None:
 @click.argument("where")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def exec_(name: str | None, where: str, command: tuple[str, ...]) -> None:
-    """Run COMMAND in WHERE: the name of a host or an endpoint, or 'far' for the machine outside.
+    """Run COMMAND in WHERE: the name of a host or an endpoint, or 'far' or 'laptop' for the machines outside.
 
     On a host the ovs-* tools talk to that host's switch, and plait to the lab's store.
     """
     lab = _opened(name)
-    namespace, env = lab.namespace_of(where)
+    if where == LAPTOP and (laptop := LabLaptop(lab)).folder.exists():
+        inside, env = laptop.command(command), dict[str, str]()
+    else:
+        namespace, env = lab.namespace_of(where)
+        inside = ["ip", "netns", "exec", namespace, *command]
     lab.close()
-    inside = ["ip", "netns", "exec", namespace, *command]
     sys.stdout.flush()
     os.execvpe(inside[0], inside, {**os.environ, **env})
 

@@ -50,6 +50,8 @@ def require(*extra: str) -> None:
         "musl-gcc": "musl-tools",
         "gobgpd": "gobgpd",
         "wg": "wireguard-tools",
+        "wg-quick": "wireguard-tools",
+        "dnsmasq": "dnsmasq-base",
         "nft": "nftables",
         "vtysh": "frr",
     }

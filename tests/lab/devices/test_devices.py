@@ -10,10 +10,11 @@ from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.devices.laptop import Laptop, plait, switch_laptops_off
+from tests.lab.devices.laptop import Laptop, plait
 from tests.lab.forward.laptop import site_of
 from tests.lab.host_uplink.servers import ask, is_silent, serving
 from tests.lab.observe.conftest import Observer
+from tests.support.daemons.pebble import Pebble
 
 from plait.agent.options.config import Config
 from plait.features.devices import host as devices_host
@@ -22,6 +23,7 @@ from plait.intent import audit
 from plait.lab import netns
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.addresses import is_host_mac
@@ -33,7 +35,7 @@ slow = pytest.mark.slow
 @pytest.fixture(scope="module")
 def lab():
     with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
-        lab.start_agents()
+        lab.start_agents(dns_upstreams=FAR_V4)
         lab.network("web", "10.0.0.0/24", "fd00:10::/64")
         for line in (
             "group create admins",
@@ -42,7 +44,6 @@ def lab():
         ):
             plait(lab, line)
         yield lab
-        switch_laptops_off(lab)
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +82,49 @@ def test_a_device_reaches_a_database_by_name_until_it_is_deleted(lab, db):
     plait(lab, "device delete ana")
     is_cut(laptop, db.v4)
     wait_until(lambda: not netns.exists(namespace_on(lab, "h1")), "the namespace is removed")
+    assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+@slow
+def test_one_tunnel_reaches_two_internal_networks_at_either_host_and_public_names_resolve(lab):
+    for number, name in enumerate(("shop", "blog"), 21):
+        plait(
+            lab, f"network create {name} --internal --subnet 10.{number}.0.0/24 --subnet fd00:{number}::/64"
+        )
+    shop, blog = (
+        lab.endpoint(f"{name}-db", network=name, host="h2", groups=("db",)) for name in ("shop", "blog")
+    )
+    plait(lab, "group create sandbox --egress deny --restrict-dns")
+    options = "--network shop --other-network blog --host h1 --host h2"
+    config = plait(lab, f"device add joe {options} --group admins").stdout
+    joe, in_blog = Laptop(lab).up(config), lab.frontend.run(lambda intent: intent.ports.get("joe-blog")).ips
+    with ExitStack() as stack:
+        stack.enter_context(Pebble(lab).running()).records["www.example.org"] = "192.0.2.80"
+        for name, end in (("shop", shop), ("blog", blog), ("joe", joe)):
+            stack.enter_context(serving(end.namespace, name, 5432))
+        for name, end in (("shop", shop), ("blog", blog)):
+            connects(joe, end.v4)
+            assert joe.run(f"timeout 20 bash -c 'cat </dev/tcp/{name}-db/5432'").split()[0] == name
+            assert "passes" in plait(lab, f"why joe {name}-db --port 5432").stdout
+        assert tuple(ask(joe.namespace, each, 5432).client for each in (blog.v4, blog.v6)) == in_blog
+        assert "192.0.2.80" in joe.run("getent ahostsv4 www.example.org")
+
+        (file := lab.directory / "joe.conf").write_text(config)
+        joe.up(plait(lab, f"device config joe --host h2 --key-from {file}").stdout)
+        connects(joe, blog.v4)
+        plait(lab, "device set joe --group sandbox")
+        is_cut(joe, blog.v4)
+        assert "192.0.2.80" in joe.run("getent ahostsv4 www.example.org")
+        plait(lab, "device set joe --no-groups")
+        connects(blog, in_blog[0])
+        blog.exec("ping", "-c1", "-W5", "-s3000", in_blog[0])
+        # The device is no router between its networks.
+        plait(lab, "group member remove db shop-db")
+        connects(joe, shop.v4)
+        blog.exec("ip", "route", "add", shop.v4, "via", in_blog[0])
+        assert is_silent(blog.namespace, shop.v4, 5432)
+    plait(lab, "port delete joe")
+    wait_until(lambda: "joe" not in plait(lab, "port list -q").stdout, "its other port is deleted, too")
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
 
 

@@ -145,7 +145,6 @@ def test_a_site_for_devices_answers_only_through_the_tunnel(lab, stage: Stage) -
             assert is_silent(stage.engines["h2"].namespaces()["app"], proxy, 443)
     finally:
         laptop.plait(lab, "device delete ana")
-        laptop.switch_laptops_off(lab)
 
 
 def test_a_browser_keeps_its_backend_at_every_proxy_until_that_is_gone(stage: Stage) -> None:

@@ -10,9 +10,9 @@ import pytest
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free
 from tests.lab.https.stage import Stage
-from tests.support.daemons import pebble
 
 from plait.lab.image import IMAGE
+from plait.lab.internet.ca import DIRECTORY
 from plait.lab.waiting import wait_until
 
 TRAEFIK = shutil.which("traefik")
@@ -39,7 +39,7 @@ def command_of_the_page(stage: Stage, network: str) -> list[str]:
         *(f"--volume={source}:{target}:ro" for source, target in mounts.items()),
         *("--name=traefik", "--env=LEGO_CA_CERTIFICATES=/ca.pem", IMAGE, "/traefik"),
         *words[at + 1 :],
-        f"--certificatesresolvers.acme.acme.caserver={pebble.DIRECTORY}",
+        f"--certificatesresolvers.acme.acme.caserver={DIRECTORY}",
         "--global.checknewversion=false",
     ]
 

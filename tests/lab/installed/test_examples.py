@@ -107,7 +107,7 @@ store dump plait.dump
 
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
-    r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|remove)"
+    r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
     r"|^api --listen 192|^device (add|config)|^forward"
 )
 """Examples that need an agent, a cluster, a second store or an address. They run as far as their refusal."""

@@ -8,12 +8,12 @@ import subprocess
 from http.client import HTTPConnection, HTTPException
 from typing import NamedTuple
 
-from tests.support.daemons import pebble
 from tests.support.daemons.pebble import Pebble
 
 from plait.lab import netns
 from plait.lab.answering import family_of
 from plait.lab.host import LabHost, plait_command
+from plait.lab.internet.ca import DIRECTORY
 from plait.lab.lab import Lab
 from plait.lab.processes import Process, spawn
 from plait.lab.switch import run
@@ -28,7 +28,7 @@ class LabProxy:
         self.folder = host.directory / "caddy"
         self.log = host.directory / "caddy.log"
         self.namespace = str(host.ask("proxy")["namespace"])
-        self.options = f"--directory={self.folder}", f"--ca={pebble.DIRECTORY}", f"--ca-file={ca.certificate}"
+        self.options = f"--directory={self.folder}", f"--ca={DIRECTORY}", f"--ca-file={ca.certificate}"
         self._command: list[str] = []
         self._caddy: Process | None = None
         host.journal.namespace(self.namespace)

@@ -3,15 +3,12 @@
 Both run on the provider's far machine, which has no route to the internet.
 """
 
-import json
 import re
 import socket
 import ssl
-import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+from contextlib import contextmanager
 
 import dns.message
 import dns.rcode
@@ -19,56 +16,28 @@ import dns.rdatatype
 import dns.rrset
 
 from plait.lab import netns
+from plait.lab.internet.ca import NAME, LabCa
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
-from plait.lab.processes import spawn
-from plait.lab.waiting import wait_until
-
-NAME = "ca.example.com"
-DIRECTORY = f"https://{NAME}:14000/dir"
-_AT_ONCE = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"}
 
 
-class Pebble:
+class Pebble(LabCa):
     """`records`: the address of each name in the DNS. `asked`: the names that any client has looked up.
 
-    `certificate` verifies the server itself, and `root` and `trust` the certificates that it issues.
+    `trust` verifies the certificates that it issues.
     """
 
     def __init__(self, lab: Lab) -> None:
+        super().__init__(lab)
         self.records = {NAME: FAR_V4}
         self.asked: set[str] = set()
-        self._lab = lab
-        self._folder = lab.directory / "pebble"
-        self._log = self._folder / "pebble.log"
-        self.certificate = self._folder / "server.pem"
-        self.root = self._folder / "root.pem"
         self.trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
     @contextmanager
     def running(self, *, lifetime_s: int = 90 * 86400) -> Iterator["Pebble"]:
-        far, key = self._lab.provider.far, self._folder / "server.key"
-        self._folder.mkdir(exist_ok=True)
-        request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={NAME}".split()
-        names = "-addext", f"subjectAltName=DNS:{NAME},IP:{FAR_V4}"
-        files = "-keyout", str(key), "-out", str(self.certificate)
-        subprocess.run(["openssl", *request, *names, *files], check=True, capture_output=True)
-        settings = {
-            "listenAddress": f"{FAR_V4}:14000",
-            "managementListenAddress": f"{FAR_V4}:15000",
-            "certificate": str(self.certificate),
-            "privateKey": str(key),
-            "httpPort": 80,
-            "tlsPort": 443,
-            "certificateValidityPeriod": lifetime_s,
-        }
-        (file := self._folder / "pebble.json").write_text(json.dumps({"pebble": settings}))
-        command = ["pebble", "-config", str(file), "-dnsserver", f"{FAR_V4}:53"]
-        journal = self._lab.host("h1").journal.path
-        server = spawn(command, name="pebble", journal=journal, log=self._log, namespace=far, env=_AT_ONCE)
+        server = self.start(lifetime_s=lifetime_s)
         try:
-            with self._answering(far):
-                self.root.write_text(wait_until(self._root, "Pebble answers"))
+            with self._answering(self._lab.provider.far):
                 self.trust.load_verify_locations(self.root)
                 yield self
         finally:
@@ -79,14 +48,6 @@ class Pebble:
 
     def issued(self) -> int:
         return self._log.read_text().count("Issued certificate")
-
-    def _root(self) -> str:
-        context = ssl.create_default_context(cafile=self.certificate)
-        client = build_opener(ProxyHandler({}), HTTPSHandler(context=context))
-        url = f"https://{FAR_V4}:15000/roots/0"
-        with suppress(OSError), netns.inside(self._lab.provider.far, lambda: client.open(url)) as answer:
-            return str(answer.read().decode())
-        return ""
 
     @contextmanager
     def _answering(self, namespace: str) -> Iterator[None]:

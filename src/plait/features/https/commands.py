@@ -115,6 +115,8 @@ def setup(
     shown = _ask(session, "proxy")
     if given and "proxies" not in shown:
         raise click.ClickException(_OLDER_AGENT)
+    if directory is None and shown["settings"] and shown["settings"]["run_dir"] != str(unit.RUN_DIR):
+        directory = Path(shown["settings"]["run_dir"])
     if directory is None and not unit.has_systemd():
         raise click.ClickException("this machine has no systemd to run Caddy: give --directory")
     run_dir, folder = str(directory or unit.RUN_DIR), directory or unit.CONFIGURATION
