@@ -79,6 +79,7 @@ _CONFUSIONS = """() => {
     });
     const found = [];
     for (const {key, points} of lines) {
+        if (points.some(({y}) => y < 0 || y > origin.height)) found.push(`${key} leaves the picture`);
         for (const other of lines.filter((each) => each.key < key)) {
             const isShared = (a) => other.points.some((b) => Math.hypot(a.x - b.x, a.y - b.y) < 2);
             const isMerged = points.filter(isShared).length > 15 || isShared(points.at(-1));

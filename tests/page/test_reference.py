@@ -40,10 +40,10 @@ def shop():
         yield shop
 
 
-def photograph(page, name):
+def photograph(page, name, height=900):
     if folder := os.environ.get("SCREENSHOTS"):
         page.mouse.move(0, 0)
-        page.screenshot(path=f"{folder}/{name}.png")
+        page.screenshot(path=f"{folder}/{name}.png", clip={"x": 0, "y": 0, "width": 1440, "height": height})
 
 
 def test_each_view_has_the_users_names_and_each_line_can_be_followed(shop, visit):
@@ -60,13 +60,13 @@ def test_each_view_has_the_users_names_and_each_line_can_be_followed(shop, visit
         site, device = (main.get_by_label(card).locator("td") for card in ("Sites", "Devices"))
         expect(site).to_contain_text([HOST_NAME, "shop-web-1", "everybody", "ok", "20"])
         expect(device).to_contain_text(["ana", "admins", "shop_front", "connected"])
-        photograph(page, "web-ui")
+        photograph(page, "web-ui", 616)
 
         page.keyboard.press("1")
         expect(main.locator("tr.network")).to_contain_text(["shop_back", HOST_NAME])
         plumbing = "docker-", "proxy-h1", "shop_example_com"
         assert not any(each in main.inner_text() for each in plumbing)
-        photograph(page, "web-ui-map")
+        photograph(page, "web-ui-map", 320)
         main.get_by_text("Show Plait's own").click()
         for each in plumbing:
             expect(main).to_contain_text(each)

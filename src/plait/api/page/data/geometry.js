@@ -4,6 +4,8 @@
 // Rule 2: each link has its own place on a box's side, and its own lane between two rows, so no two merge.
 // Rule 3: a label covers no other link if it can, because it would seem to be that link's.
 
+import { isInTheWay } from "./placement.js";
+
 const [MARGIN, TOP] = [12, 40];
 const PITCH = { least: 56, most: 132 };
 const LEAST = { width: 96, height: 38 };
@@ -73,7 +75,7 @@ export class Geometry {
   }
 
   #middle(row) {
-    return TOP + (row + 0.5) * this.#pitch - MARGIN / 2;
+    return TOP + row * this.#pitch + this.#boxHeight / 2;
   }
 
   /** Return each link's stops: its `start`, its `end`, and a `lane` between two rows if boxes are in its way. */
@@ -84,18 +86,19 @@ export class Geometry {
       .map((link) => {
         const [from, to] = [link.from, link.to].map((key) => this.#places.get(key));
         const direction = Math.sign(to.column - from.column);
-        const isInTheWay = ({ column, row }) => row === from.row && (column - from.column) * (column - to.column) < 0;
-        const via = from.row + (places.some(isInTheWay) ? (to.row < from.row ? -0.5 : 0.5) : 0);
+        const isBlocked = places.some((place) => isInTheWay(place, from, to));
+        const via = from.row + (isBlocked ? (to.row < from.row ? -0.5 : 0.5) : 0);
         const isLong = Math.abs(to.column - from.column) > 1;
-        // Stops are sorted by the row that their link heads for, and then by its far end, so that few cross.
+        const outwards = (via - from.row) * Math.abs(to.column - from.column);
+        // Stops are sorted by the row that their link heads for, and longer links go outside, so that few cross.
         const side = (key, isRight, row, next, far) => {
           const { left, width } = this.box(key);
           return { x: isRight ? left + width + 1 : left - 1, row, room: this.#boxHeight, order: next + far / 1000 };
         };
-        const start = side(link.from, direction >= 0, from.row, isLong ? via : to.row, to.row);
-        const end = side(link.to, direction <= 0, to.row, via, from.row);
+        const start = side(link.from, direction >= 0, from.row, isLong ? via : to.row, to.row + outwards);
+        const end = side(link.to, direction <= 0, to.row, via, from.row + outwards);
         const room = this.#pitch - this.#boxHeight;
-        const lane = via !== from.row && { row: via, room, order: to.row + from.row / 1000 };
+        const lane = via !== from.row && { row: via, room, order: to.row + from.row + outwards / 1000 };
         return { link, direction, isLong, start, end, lane };
       });
     const stops = courses.flatMap(({ start, end, lane }) => [start, end, lane]).filter(Boolean);

@@ -4,16 +4,29 @@
 //
 // Rule 1: only `arrange` moves a box. `extend` gives new boxes free places, so arriving traffic moves nothing.
 // Rule 2: each side has room for a fixed number of boxes, and some more for boxes with drops. The rest share one.
-// Rule 3: both choose the places that cost least: links should be short, point to the right, and not cross.
+// Rule 3: both choose the places that cost least: links should be short, point to the right, and meet nothing.
 
 const ROOM = { in: 8, inner: 40, out: 12 };
 const ROOM_FOR_DROPS = 4;
 const BOXES_PER_ROW = 2.2;
-const COSTS = { row: 0.5, column: 0.8, sameColumn: 5, backwards: 9, crossing: 2, lowness: 0.1, offCentre: 0.02 };
+const COSTS = {
+  row: 0.5,
+  column: 0.8,
+  sameColumn: 5,
+  backwards: 9,
+  crossing: 2,
+  detour: 2,
+  lowness: 0.1,
+  offCentre: 0.02,
+};
 const ANNEALING = { stepsPerBox: 600, comparisons: 4e6, heat: 3 };
 
 /** Return the key of the box that stands for all boxes of a side that have no room. */
 export const restOf = (side) => `${side} rest`;
+
+/** Return whether a link, which stays in its sender's row until the last gap, has to go around a place. */
+export const isInTheWay = ({ column, row }, from, to) =>
+  row === from.row && (column - from.column) * (column - to.column) < 0;
 
 export class Placement {
   /** `{column, row, side}` by the key of a box. */
@@ -82,7 +95,7 @@ export class Placement {
 
   #rowsFor(boxes) {
     const count = (side) => boxes.filter((box) => box.side === side).length;
-    return Math.max(3, count("in"), count("out"), Math.ceil(count("inner") / BOXES_PER_ROW));
+    return Math.max(4, count("in"), count("out"), Math.ceil(count("inner") / BOXES_PER_ROW));
   }
 
   #cells(side, rows) {
@@ -112,7 +125,9 @@ export class Placement {
     }
     for (const pair of pairs) {
       const [from, to] = pair;
-      if (!places.includes(from) && !places.includes(to)) continue;
+      const isMoved = places.includes(from) || places.includes(to);
+      for (const box of isMoved ? this.places.values() : places) if (isInTheWay(box, from, to)) cost += COSTS.detour;
+      if (!isMoved) continue;
       const columns = to.column - from.column;
       cost += COSTS.row * Math.abs(to.row - from.row) + COSTS.column * Math.abs(columns);
       if (columns <= 0) cost += columns ? COSTS.backwards : COSTS.sameColumn;
