@@ -26,7 +26,7 @@ from plait.store.kinds import (
 
 OF_MEMBERS = {
     *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
-    *("swarm", "swarm-labels", "spare", "forward"),
+    *("swarm", "swarm-labels", "spare", "forward", "reserved"),
 }
 """The folders besides intent in which every member of a cluster may write (`cluster/roles.py`)."""
 NO_KEYS = ("is_subnet", "swarm_pool")
