@@ -18,9 +18,9 @@ from plait.operations.results import Columns, Result, tabulated
 LIST = ListOf(
     HttpRouteRow,
     Columns(
-        ("name", "service", "port", "containers", "state", "expires"),
+        ("name", "service", "port", "containers", "backend_port", "state", "expires"),
         if_any=("allow", "users"),
-        wide=("backend_port", "redirects", "id"),
+        wide=("redirects", "id"),
     ),
 )
 
