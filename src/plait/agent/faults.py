@@ -1,6 +1,6 @@
 """A host's health, which `plait status` shows: the states of its components, and all other faults."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ class Components:
 
     def __init__(self) -> None:
         self.states: dict[str, str] = {}
+        self._details: dict[str, list[Fault]] = {}
         self._watchers: list[Callable[[str], None]] = []
 
     def on_change(self, watcher: Callable[[str], None]) -> None:
@@ -32,6 +33,14 @@ class Components:
             self.states[name] = state
             for watcher in self._watchers:
                 watcher(name)
+
+    def set_problems(self, name: str, problems: Sequence[Fault | str]) -> None:
+        """Set the state of a component that has any number of problems."""
+        self._details[name] = [problem for problem in problems if isinstance(problem, Fault)]
+        self.set(name, "; ".join(map(str, problems)) or "ok")
+
+    def details(self, host: str) -> tuple[Problem, ...]:
+        return tuple(fault.of("host", host) for faults in self._details.values() for fault in faults)
 
 
 class Faults:

@@ -89,6 +89,7 @@ async def answer(
     """Return the result of an operation that has failed with `error`, from the agent; else raise an error."""
     from plait.diagnose.agent_view import ViewStore
     from plait.intent import Intent
+    from plait.model.faults import split_message
 
     subject, _, verb = operation.path.rpartition(" ")
     is_question = operation.path in _QUESTIONS or (subject in _IN_VIEWS and verb in ("list", "show"))
@@ -96,7 +97,7 @@ async def answer(
     if view is None:
         raise error
     if not is_question:
-        cause = str(error).rpartition(": ")[0] or error
+        cause, _ = split_message(str(error))
         raise StoreUnavailable(
             f"'plait {operation.path}' needs the store, but {cause}; {view.outage}: {view.remedy}"
         )

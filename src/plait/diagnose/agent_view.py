@@ -10,6 +10,7 @@ import msgspec
 
 from plait.intent.cluster.silent_hosts import since_text
 from plait.model.codec import encode
+from plait.model.faults import split_message
 from plait.model.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Compare, Put, Revision, Snapshot, StoreError, Write
@@ -84,7 +85,7 @@ class ViewStore(MemoryStore):
         return await super().snapshots(prefixes)
 
     async def problems(self) -> tuple[str, ...]:
-        cause = self._view.reason.rpartition(": ")[0] or self._view.reason
+        cause, _ = split_message(self._view.reason)
         return (f"{cause}: {self._view.remedy}",)
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> NoReturn:

@@ -38,11 +38,15 @@ def _separation(sender: Port, receiver: Port) -> str:
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """A receiving port, and its security groups' verdict; `reason`: why the connection is refused there."""
+    """A receiving port, and its security groups' verdict; `reason`: why the connection is refused there.
+
+    `is_denied`: that verdict is the reason.
+    """
 
     port: Port
     judgement: Judgement
     reason: str = ""
+    is_denied: bool = False
 
 
 class Passage(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,6 +80,14 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
     def judgements(self) -> tuple[Judgement, ...]:
         """The verdicts of the sender's and of every possible receiver's security groups."""
         return self.outward, *(each.judgement for each in self.arrivals)
+
+    @property
+    def denial(self) -> Judgement | None:
+        """The verdict of security groups that stops the packet, unless something else does so first."""
+        if self.reason:
+            return self.outward if self.is_sender_up and not self.outward.is_allowed else None
+        refused = next((each for each in self.arrivals if each.reason), None)
+        return refused.judgement if refused is not None and refused.is_denied else None
 
     @property
     def why_not(self) -> str:
@@ -125,8 +137,10 @@ class ConnectionCheck:
     def arrive(self, port: Port, attempt: Attempt) -> Arrival:
         """Judge the first packet from an outside client at the receiver."""
         judgement = self._judge(port, Direction.INGRESS, attempt, is_outside=True)
-        reason = self._unready.get(port.id) or self.denied(judgement)
-        return Arrival(port, judgement, reason or self._unanswered(port, Direction.INGRESS, attempt))
+        if port.id not in self._unready and not judgement.is_allowed:
+            return Arrival(port, judgement, self.denied(judgement), is_denied=True)
+        reason = self._unready.get(port.id) or self._unanswered(port, Direction.INGRESS, attempt)
+        return Arrival(port, judgement, reason)
 
     def denial(self, sender: Port | None, receiver: Port | None, attempt: Attempt) -> str:
         """Return why security groups deny a connection, on whichever path; "" if they allow it.
@@ -316,7 +330,9 @@ class ConnectionCheck:
 
     def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
         judgement = self._judge(port, inward, attempt, is_answer=inward is Direction.EGRESS)
-        reason = _separation(sender, port) or self.denied(judgement)
+        reason = _separation(sender, port)
+        if not reason and not judgement.is_allowed:
+            return Arrival(port, judgement, self.denied(judgement), is_denied=True)
         if not reason and port.id == sender.id:
             reason = f"it would come back to its sender {port.name!r}"
         return Arrival(port, judgement, reason)

@@ -6,11 +6,19 @@ from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
 from plait.model.domains import is_public
 from plait.model.entities import Health, Port
-from plait.model.external import silent_gateway
+from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.faults import FaultKind
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
+
+_WITHOUT_CODES = {
+    NO_DEFAULT_ROUTE: "container {container!r} has no default route",
+    NO_REMOTE_NAMES: "container {container!r} finds no names of other hosts",
+    GATEWAY_SILENT: "gateway {gateway} of network {network!r} does not answer",
+}
+"""How the releases that had no codes begin these reports. Their agents still run during an upgrade."""
 
 
 def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attempt) -> str:
@@ -52,9 +60,8 @@ def by_network_policy(pod: str, direction: Direction) -> str:
 def route(way: PacketPath, target: str) -> str:
     """Return how a router gets a route to `target`, to which `way` found none."""
     assert way.router is not None
-    _, _, known = way.reason.partition(": ")
     name = way.router.name
-    return known or (
+    return way.explanation or (
         f"'plait router route add {name} {target} --next-hop ADDRESS' adds a route, and "
         f"'plait router set-gateway {name} NETWORK' an external gateway"
     )
@@ -87,19 +94,23 @@ class Reports:
     def __init__(self, healths: Mapping[str, Health]) -> None:
         self._healths = healths
 
-    def of_container(self, port: Port, fault: str) -> str:
+    def of_container(self, port: Port, kind: FaultKind) -> str:
         """The container at a port has this fault. Its name is the port's first alias."""
-        return self._find(port.host or "", f"container {(*port.aliases, port.name)[0]!r} {fault}")
+        return self._find(port.host or "", kind, container=(*port.aliases, port.name)[0])
 
     def of_gateway(self, host: str, network: str, address: str) -> str:
         """The gateway of an external network, by its name, does not answer a host."""
-        found = self._find(host, silent_gateway(address, network))
+        found = self._find(host, GATEWAY_SILENT, gateway=address, network=network)
         return found and f"on host {host!r}, {found}"
 
-    def _find(self, host: str, beginning: str) -> str:
+    def _find(self, host: str, kind: FaultKind, **subject: str) -> str:
         health = self._healths.get(host)
         if health is None:
             return ""
+        for problem in (*health.details, *health.problems):
+            if (problem.code, problem.subject) == (kind.code, kind.subject.format(**subject)):
+                return problem.text
+        beginning = _WITHOUT_CODES[kind].format(**subject)
         states = (each for _, state in health.components for each in state.split("; "))
-        reports = (*states, *(each.text for each in health.problems))
+        reports = (*states, *(each.text for each in health.problems if not each.code))
         return next((each for each in reports if each.startswith(beginning)), "")

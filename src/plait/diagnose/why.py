@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from plait import features
 from plait.diagnose import remedy
-from plait.diagnose.connection import ConnectionCheck, Passage, first_packet
+from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.missing_address import missing_address
@@ -22,12 +22,12 @@ from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError
 from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
-from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.flooding import is_switch_port
 from plait.model.policy import Group, Protocol
 from plait.model.services import Service
-from plait.model.verdict import Attempt, name_refused_by
+from plait.model.verdict import Attempt, Judgement, name_refused_by
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
 
@@ -52,6 +52,7 @@ class WhyVerdict(msgspec.Struct):
     `reason`: why it fails; `back` is the answering end's passage, if that end is known.
     `down`: the names of ports that were judged as if they were up; `is_only_down`: it passes once they are.
     `refused_by`: the security group that keeps the sender from resolving the target's name.
+    `denial`: the verdict of security groups that stops it. `is_final`: no rule can change the reason.
     """
 
     stored: Stored
@@ -67,6 +68,8 @@ class WhyVerdict(msgspec.Struct):
     down: tuple[str, ...] = ()
     is_only_down: bool = False
     refused_by: Group | None = None
+    denial: tuple[Judgement, Attempt] | None = None
+    is_final: bool = False
 
     @property
     def passes(self) -> bool:
@@ -101,15 +104,20 @@ class WhyVerdict(msgspec.Struct):
                 replace(outward, rule=None, group=self.refused_by) if outward.is_allowed else outward
             )
             return remedy.allow(self.stored, denial_of_name, self.attempt)
-        ends = [(each, self.attempt) for each in (() if self.there is None else self.there.judgements)]
-        if self.entering is not None and self.entering.arrival is not None:
-            ends.append((self.entering.arrival.judgement, self.entering.attempt))
-        check = ConnectionCheck(self.stored, {})
-        for judgement, attempt in ends:
-            denial = check.denied(judgement)
-            if attempt is not None and denial and self.reason.startswith(denial):
-                return remedy.allow(self.stored, judgement, attempt)
-        return ""
+        return "" if self.denial is None or self.is_final else remedy.allow(self.stored, *self.denial)
+
+    def denials(self) -> Iterator[tuple[Judgement, Attempt]]:
+        """Yield the verdicts of security groups that stop the connection, each with the packet there."""
+        entering = self.entering
+        served = self.served or (entering.served if entering else None)
+        legs: list[tuple[Passage | None, Arrival | None, Attempt | None]] = [(self.there, None, self.attempt)]
+        legs += [(None, entering.arrival, entering.attempt)] if entering else []
+        legs += ((each.there, each.arrival, each.attempt) for each in (served.choices if served else ()))
+        for there, arrival, attempt in legs:
+            if attempt and there and there.denial:
+                yield there.denial, attempt
+            elif attempt and arrival and arrival.is_denied:
+                yield arrival.judgement, attempt
 
 
 async def why(
@@ -227,10 +235,13 @@ async def _completed(
     ports = answer.stored.ports
     failed = {each.port for each in answer.stored.backends if each.port in ports and ports[each.port].host}
     down = {id: reason for id, reason in (await records.unready()).items() if id not in failed}
-    if not any(reason in answer.reason for reason in down.values()):
+    answer.denial = next(answer.denials(), None)
+    if answer.denial or not down:
         return _with_replaced(answer)
     records.taken_for_up = frozenset(down)
-    return _with_replaced(_while_down(await ask(), answer, down))
+    judged = await ask()
+    judged.denial = next(judged.denials(), None)
+    return _with_replaced(answer if judged.reason == answer.reason else _while_down(judged, answer, down))
 
 
 async def _refusal(store: Store, answer: WhyVerdict) -> str:
@@ -440,7 +451,7 @@ def _answer(
     stored: Stored, unready: dict[str, str], sender: Port, resolved: Target, attempt: Attempt | None
 ) -> WhyVerdict:
     """Weigh both directions."""
-    there, back, receiver = None, None, resolved.port
+    there, back, receiver, is_final = None, None, resolved.port, False
     notes = [resolved.note] if resolved.note else []
     if attempt is None:
         reason = no_common_version(sender, receiver)
@@ -448,7 +459,7 @@ def _answer(
         check = ConnectionCheck(stored, unready)
         there = check.request(sender, attempt)
         if (closed := _closed(stored, sender, receiver)) and not there.way.hops:
-            there = replace(there, way=PacketPath(reason=closed), reason=closed)
+            there, is_final = replace(there, way=PacketPath(reason=closed), reason=closed), True
         notes += [there.hop.note] if there.hop.note else []
         notes += [there.leaving.note] if there.leaving is not None and there.leaving.note else []
         if len(there.way.hops) > 1:
@@ -464,7 +475,9 @@ def _answer(
             reason = f"its answer does not come back: {back.why_not}" if not back.passes else ""
         elif not reason and not there.way.is_answered and there.leaving is None:
             notes.append("it is forwarded from there; its answer is not known")
-    return WhyVerdict(stored, sender, receiver, attempt, there, back, reason=reason, notes=tuple(notes))
+    return WhyVerdict(
+        stored, sender, receiver, attempt, there, back, reason=reason, notes=tuple(notes), is_final=is_final
+    )
 
 
 def _closed(stored: Stored, sender: Port, receiver: Port | None) -> str:

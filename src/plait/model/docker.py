@@ -12,9 +12,6 @@ from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Entity, Port
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
 _SANDBOX = re.compile(r".*/netns/[0-9a-f]{12}")
 
-NO_REMOTE_NAMES, NO_DEFAULT_ROUTE = "finds no names of other hosts", "has no default route"
-"""Faults of a container, as its agent reports them after its name. `plait why` looks for them."""
-
 
 def is_of_docker(port: Port) -> bool:
     """Whether a port is in a network namespace of Docker's, or still waits for its container."""

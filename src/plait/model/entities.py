@@ -771,6 +771,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     check: str = ""
     code: str = ""
     remedy: str = ""
+    subject: str = ""
     explained_by: tuple[str, ...] = ()
 
 
@@ -782,7 +783,8 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     """The health of an agent, as it reports it: `components` are (name, "ok" or the problem).
 
     `contacts`: the connections to hosts that it had traffic for, if this host encrypts. `problems`: all
-    others that the agent has found; they don't keep it from being `ready`.
+    others that the agent has found; they don't keep it from being `ready`. `details`: the faults that
+    have a subject among the components' states.
     """
 
     kind: ClassVar[str] = "health"
@@ -792,6 +794,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     contacts: tuple[Contact, ...] = ()
     barriers: Barriers = ()
     problems: tuple[Problem, ...] = ()
+    details: tuple[Problem, ...] = ()
 
     @property
     def ready(self) -> bool:

@@ -48,11 +48,6 @@ def snat_ports(published: Collection[int]) -> tuple[int, int]:
     return (below + 1, above - 1) if above - below > 1 else (FIRST_SHARED_PORT, LAST_SHARED_PORT)
 
 
-def silent_gateway(address: str, network: str) -> str:
-    """Return the beginning of a host's report that a gateway does not answer. `plait why` looks for it."""
-    return f"gateway {address} of network {network!r} does not answer"
-
-
 def uplink_mtu_bytes(external: Network) -> int:
     """Return the largest packet that a network on a physical network carries."""
     return external.mtu_bytes or UPLINK_MTU_BYTES

@@ -156,9 +156,20 @@ BACKENDS_UNCHECKED = FaultKind(
 )
 GATEWAY_SILENT = FaultKind(
     "gateway-silent",
-    "{gateway_does_not_answer} {address}",
+    "gateway {gateway} of network {network!r} does not answer {address}",
     "check the uplink and its VLAN; if the provider drops unknown MACs, use the host uplink instead",
     explained_by=("uplinks",),
+    subject="{network}/{gateway}",
+)
+NO_DEFAULT_ROUTE = FaultKind(
+    "container-no-route", "container {container!r} has no default route", "restart it", subject="{container}"
+)
+NO_REMOTE_NAMES = FaultKind(
+    "container-no-names",
+    "container {container!r} finds no names of other hosts, {reason}",
+    "change its DNS options",
+    subject="{container}",
+    layout=WITHOUT_REMEDY,
 )
 
 # -- the path between two hosts

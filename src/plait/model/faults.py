@@ -19,6 +19,7 @@ class Fault:
     kind: "FaultKind"
     text: str
     remedy: str
+    subject: str = ""
 
     def __str__(self) -> str:
         return self.text
@@ -35,6 +36,7 @@ class Fault:
             check=self.kind.check,
             code=self.kind.code,
             remedy=self.remedy,
+            subject=self.subject,
             explained_by=self.kind.explained_by,
         )
 
@@ -44,6 +46,7 @@ class FaultKind:
     """`code` never changes. `text` and `remedy` are templates of `str.format`, which `layout` joins.
 
     `explained_by`: the codes of the faults that can cause it. `check`: the doctor's check that examines it.
+    `subject`: a template for the thing on a host that has the fault, by which `plait why` finds it.
     """
 
     code: str
@@ -53,11 +56,14 @@ class FaultKind:
     is_warning: bool = False
     explained_by: tuple[str, ...] = ()
     check: str = ""
+    subject: str = ""
     layout: str = "{text}: {remedy}"
 
     def __call__(self, **values: object) -> Fault:
         text, remedy = self.text.format(**values), self.remedy.format(**values)
-        return Fault(self, self.layout.format(text=text, remedy=remedy), remedy)
+        return Fault(
+            self, self.layout.format(text=text, remedy=remedy), remedy, self.subject.format(**values)
+        )
 
     def quoting(self, message: object) -> Fault:
         """Return a fault whose sentence is an error's message. The kind's `text` only describes those."""
@@ -68,6 +74,7 @@ def split_message(message: str, *, start: int = 0) -> tuple[str, str | None]:
     """Return the problem and the remedy of an error's message, or of an older agent's report.
 
     The last colon outside quotes and brackets separates the two. The text before `start` only names a place.
+    The two halves are only for display: decide by a code.
     """
     colons = [each for each in _COLON_OR_QUOTE.finditer(message, start) if each[0] == ": "]
     return (message[: colons[-1].start()], message[colons[-1].end() :]) if colons else (message, None)

@@ -1,11 +1,13 @@
 """`plait why` where intent alone does not decide: ports that are down, routers outside, reports of agents."""
 
+from dataclasses import replace
+
 import pytest
 
+from plait.agent.faults import Components
 from plait.model.codec import encode
-from plait.model.docker import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.entities import Health, LiveHost, Problem
-from plait.model.external import silent_gateway
+from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE
 from plait.store import keys
 from plait.store.api import Put
 
@@ -16,6 +18,7 @@ __all__ = ("world",)
 
 
 def report(plait, host: str, *, state: str = "ok", problem: str = "") -> None:
+    """Report as an agent without codes does."""
     problems = (Problem(kind="host", name=host, text=problem),) if problem else ()
     health = Health(host=host, components=(("containers", state),), problems=problems)
     plait.put(Put(keys.health(host), encode(health)))
@@ -87,7 +90,9 @@ def test_ipv4_without_snat_is_routed_by_the_gateway_host(world) -> None:
 
 def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None:
     world.ok("publish", "b", "8443", "--network", "wan")
-    report(world, "h1", problem=f"{silent_gateway('203.0.113.1', 'wan')} 203.0.113.101: check the uplink")
+    report(
+        world, "h1", problem="gateway 203.0.113.1 of network 'wan' does not answer 203.0.113.101: check it"
+    )
     for asked in (("a", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
         assert fails(world, *asked)[0]["reason"].startswith("on host 'h1', gateway 203.0.113.1 of network")
     for asked in (("b", CLIENT), ("a", "203.0.113.7"), ("--from-outside", CLIENT, "203.0.113.102:8443")):
@@ -96,14 +101,24 @@ def test_nothing_passes_when_the_gateway_does_not_answer_the_host(world) -> None
 
 def test_a_container_without_a_default_route_exchanges_nothing_with_the_outside(world) -> None:
     world.ok("publish", "b", "8443", "--network", "wan")
-    report(world, "h2", state=f"container 'x' is closed; container 'b' {NO_DEFAULT_ROUTE}: restart it")
+    report(world, "h2", state="container 'x' is closed; container 'b' has no default route: restart it")
     for asked in (("b", CLIENT), ("--from-outside", CLIENT, "203.0.113.101:8443")):
         assert fails(world, *asked)[0]["reason"] == "container 'b' has no default route: restart it"
     passes(world, "c", CLIENT)
 
 
+def test_reported_faults_are_found_whatever_their_wording(world) -> None:
+    components = Components()
+    components.set_problems("containers", ["other", replace(NO_DEFAULT_ROUTE(container="b"), text="one")])
+    silent = replace(GATEWAY_SILENT(gateway="203.0.113.1", network="wan", address="x"), text="two")
+    world.put(Put(keys.health("h1"), encode(Health(host="h1", problems=(silent.of("host", "h1"),)))))
+    world.put(Put(keys.health("h2"), encode(Health(host="h2", details=components.details("h2")))))
+    assert [fails(world, port, CLIENT)[0]["reason"] for port in "ba"] == ["one", "on host 'h1', two"]
+    passes(world, "c", CLIENT)
+
+
 def test_a_name_of_another_host_fails_when_the_container_asks_another_server(world) -> None:
-    report(world, "h2", state=f"container 'b' {NO_REMOTE_NAMES}, because it asks 192.0.2.53 first")
+    report(world, "h2", state="container 'b' finds no names of other hosts, because it asks 192.0.2.53 first")
     assert "because it asks 192.0.2.53 first" in fails(world, "b", "shop")[0]["reason"]
     world.ok("port", "set", "c", "--host", "h1")
     say_up(world, "c")

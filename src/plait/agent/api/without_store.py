@@ -97,6 +97,7 @@ class WithoutStore(Part):
             components=tuple(components),
             contacts=self._driver.presence.contacts,
             problems=self._engine.faults.reported,
+            details=self._engine.components.details(self._view.host),
         )
         statuses = map(self._driver.reporting.statuses.last, self._view.ids(Port))
         return records_of_all([health, *filter(None, statuses)])

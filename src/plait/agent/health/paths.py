@@ -21,7 +21,7 @@ from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Port, Problem, Subnet, Transport
-from plait.model.external import HostSnatAddresses, silent_gateway
+from plait.model.external import HostSnatAddresses
 from plait.model.host_uplink import is_host_uplink
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
@@ -241,7 +241,6 @@ class GatewayProbes(Part):
     def _problem(self, gateway: _Gateway, probe: _GatewayProbe) -> Problem:
         return self._engine.faults.problem(
             fault_kinds.GATEWAY_SILENT(
-                gateway_does_not_answer=silent_gateway(gateway.address, probe.network),
-                address=probe.sender.address,
+                gateway=gateway.address, network=probe.network, address=probe.sender.address
             )
         )

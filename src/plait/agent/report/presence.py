@@ -267,6 +267,7 @@ class Presence(Part):
             contacts=self.contacts,
             barriers=self._barriers,
             problems=self._problems,
+            details=self.components.details(self._host),
         )
         live = self._live and replace(self._live, misses=self._misses, denies=self._denies)
         records: list[tuple[str, LiveHost | Health | None]] = [

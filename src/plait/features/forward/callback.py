@@ -20,6 +20,7 @@ from plait.features.forward.target import Target, resolve
 from plait.intent.errors import IntentError
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
+from plait.model.faults import split_message
 from plait.net import sockets
 from plait.net.source_address import source_towards
 from plait.store.api import Put, Store
@@ -56,8 +57,8 @@ async def connect(store: Store, target: Target, *, caller: str, is_check: bool =
         except Broken as error:
             raise IntentError(str(error), "see 'plait status'") from None
         if kind != READY:
-            problem, _, remedy = text_of(payload).rpartition(": ")
-            raise IntentError(problem or remedy, remedy if problem else "connect again")
+            problem, remedy = split_message(text_of(payload))
+            raise IntentError(problem, remedy or "connect again")
         on_failure.pop_all()
     return channel
 

@@ -31,6 +31,7 @@ from plait.frontends.engines.containers import problem_of
 from plait.frontends.http import HttpError
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
+from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
 from plait.retry import Retry
@@ -202,7 +203,7 @@ class ContainerFollower:
             f"labels are not applied: check that 'docker inspect {id[:12]}' works"
         )
         # Without a connection to Docker, `_listen` reports the outage, and inspects all containers after it.
-        self._note(id, problem if self._starting.has_started else None)
+        self._note(id, *([problem] if self._starting.has_started else ()))
 
     def _inspect_later(self, id: str) -> None:
         """Queue a container for inspection, always by the same task, so that inspections never overlap."""
@@ -269,7 +270,7 @@ class ContainerFollower:
             self._starting.forget(id)
         if await self._note_guest(id, container) or container is None or not container.state.running:
             self._reconciler.forget(id)
-            self._note(id, None)
+            self._note(id)
             return
         if (of_service := await self._service_labels.of(container.labels)) is None:
             # A new one is closed meanwhile; one that runs stays as it is.
@@ -279,7 +280,7 @@ class ContainerFollower:
         sharing = [(container, of_service), *((guest, {}) for of, guest in self._guests.values() if of == id)]
         members = [member_of(each, further, self._readiness(each)) for each, further in sharing]
         record, found = await self._describer.describe(container, members)
-        problems = [problem_of(members[0], text) for text in found]
+        problems = [each if isinstance(each, Fault) else problem_of(members[0], each) for each in found]
         if not record.endpoints:
             self._reconciler.forget(id)
         elif record != self._reconciler.containers.get(id) or container != before:
@@ -293,7 +294,7 @@ class ContainerFollower:
                     problems.append(
                         problem_of(member, f"is in no network of Plait's, so label {ours[0]} has no effect")
                     )
-        self._note(id, "; ".join(problems) or None)
+        self._note(id, *problems)
 
     async def _note_guest(self, id: str, container: Container | None) -> bool:
         """Return whether a container is a guest; if it has or had labels, have its owner inspected."""
@@ -314,10 +315,10 @@ class ContainerFollower:
             self._inspect_later(before[0])
         return is_guest
 
-    def _note(self, container: str, problem: str | None) -> None:
-        """Show in the host's status what a container asks for and does not have; None: it has all."""
-        self._reconciler.report(container, "Docker", [problem] if problem else [])
-        if problem is None:
+    def _note(self, container: str, *problems: Fault | str) -> None:
+        """Show in the host's status what a container asks for and does not have."""
+        self._reconciler.report(container, "Docker", problems)
+        if not problems:
             self._failed.discard(container)
         else:
             self._failed.add(container)

@@ -18,8 +18,10 @@ from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import is_routed_out
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import NO_DEFAULT_ROUTE, DockerNetwork
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
+from plait.model.fault_kinds import NO_DEFAULT_ROUTE
+from plait.model.faults import Fault
 from plait.model.services import Readiness
 
 
@@ -43,11 +45,13 @@ class Describer:
     networks: DockerNetworks
     endpoints: DockerEndpoints
 
-    async def describe(self, container: Inspected, members: Sequence[Member]) -> tuple[Container, list[str]]:
+    async def describe(
+        self, container: Inspected, members: Sequence[Member]
+    ) -> tuple[Container, list[Fault | str]]:
         """Return a running container's record, and the problems that only Docker's containers can have."""
         routed: list[ContainerEndpoint] = []
         others: list[ContainerEndpoint] = []
-        problems = []
+        problems: list[Fault | str] = []
         for joined in container.joined:
             docker = await self.networks.find(joined.network_id)
             port = await self.endpoints.port(joined.endpoint_id)
@@ -102,14 +106,14 @@ def lacks_default_route(container: Inspected) -> bool:
     return not any(joined.gateway or joined.gateway_v6 for joined in container.joined)
 
 
-def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[str]:
+def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[Fault | str]:
     """Yield what the plugin could not know or refuse at the start of a container in Plait's networks."""
     if container.publishes and not has_egress:
         yield "has no published port: none of its networks has egress"
     # If the plugin could not tell which container was starting, it has left the default route to another
     # network. That matters once this network has egress.
     if has_egress and lacks_default_route(container):
-        yield f"{NO_DEFAULT_ROUTE}: restart it"
+        yield NO_DEFAULT_ROUTE(container=container.title)
 
 
 def _names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:

@@ -13,8 +13,9 @@ from collections.abc import Sequence
 import msgspec
 
 from plait.agent.frontend import Site
-from plait.model.docker import NO_REMOTE_NAMES
 from plait.model.entities import Endpoint, OtherNames, Port
+from plait.model.fault_kinds import NO_REMOTE_NAMES
+from plait.model.faults import Fault
 from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -35,9 +36,9 @@ class DnsServers:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        self._problems: dict[str, str] = {}
+        self._problems: dict[str, Fault] = {}
         """By port id: why its container would not find the names of other hosts."""
-        self._state = "ok"
+        self._reported: list[Fault] = []
         site.engine.on_dirty(self._view_changed)
 
     async def follow(self, container: str, settings: DnsSettings, ports: Sequence[Port]) -> None:
@@ -49,7 +50,7 @@ class DnsServers:
             if port.other_names is not wanted:
                 await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
             if reason and self._site.config.dns:
-                self._problems[port.id] = f"container {container!r} {NO_REMOTE_NAMES}, {reason}"
+                self._problems[port.id] = NO_REMOTE_NAMES(container=container, reason=reason)
             else:
                 self._problems.pop(port.id, None)
         self._report()
@@ -78,10 +79,9 @@ class DnsServers:
 
     def _report(self) -> None:
         found = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
-        state = "; ".join(dict.fromkeys(found)) or "ok"
-        if state != self._state:
-            self._state = state
-            self._site.engine.components.set(COMPONENT, state)
+        if (faults := list(dict.fromkeys(found))) != self._reported:
+            self._reported = faults
+            self._site.engine.components.set_problems(COMPONENT, faults)
 
     def _has_other_hosts(self, id: str) -> bool:
         """Whether the network of a port has endpoints on other hosts."""

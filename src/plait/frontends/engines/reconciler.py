@@ -37,6 +37,7 @@ from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.faults import Fault
 from plait.model.policy import CLOSED, Group
 from plait.retry import Retry
 from plait.store import keys
@@ -69,7 +70,7 @@ class ContainerReconciler(Part):
         self._own = site.own
         self._records = site.own.records
         self._tracked = {id: _Tracked(each) for id, each in self._records.notes(_NOTES, Container).items()}
-        self._problems: dict[tuple[str, str], str] = {}
+        self._problems: dict[tuple[str, str], list[Fault | str]] = {}
         """By a container's id and the step that has found them."""
         self._due: dict[str, None] = {}
         self._failed: set[str] = set()
@@ -111,16 +112,17 @@ class ContainerReconciler(Part):
             elif others != container.endpoints:
                 self.forget(container.id)
 
-    def report(self, id: str, source: str, problems: Collection[str]) -> None:
+    def report(self, id: str, source: str, problems: Collection[Fault | str]) -> None:
         """Replace the problems that one source has found with a container, in the host's status."""
-        if self._problems.get((id, source), "") == (text := "; ".join(problems)):
+        if self._problems.get((id, source), []) == list(problems):
             return
-        if text:
-            log.warning("container has a problem", reason=text)
-            self._problems[id, source] = text
+        if problems:
+            log.warning("container has a problem", reason="; ".join(map(str, problems)))
+            self._problems[id, source] = list(problems)
         else:
             del self._problems[id, source]
-        self._site.engine.components.set(_COMPONENT, "; ".join(self._problems.values()) or "ok")
+        present = [problem for found in self._problems.values() for problem in found]
+        self._site.engine.components.set_problems(_COMPONENT, present)
 
     def lacks_services(self, id: str) -> bool:
         """Whether a container's labels name a service that only the store can create."""

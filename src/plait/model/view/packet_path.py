@@ -37,7 +37,8 @@ class PacketPath(msgspec.Struct, frozen=True, kw_only=True):
 
     `router` and `route` are None where none is needed. `is_answered`: the router itself is the target;
     `is_outside`: it leaves through the gateway of `router`, which may be a later one than the sender's;
-    `elsewhere`: it goes to a router that was learned by BGP.
+    `elsewhere`: it goes to a router that was learned by BGP. `explanation`: the end of `reason`, if it is
+    something else than a route that the router lacks.
     """
 
     router: Router | None = None
@@ -47,6 +48,7 @@ class PacketPath(msgspec.Struct, frozen=True, kw_only=True):
     is_outside: bool = False
     elsewhere: RemotePrefix | None = None
     reason: str = ""
+    explanation: str = ""
 
 
 def no_router_on(network: Network) -> tuple[str, str]:
@@ -159,7 +161,7 @@ def way(
         return PacketPath(router=router, is_answered=True)
     wanted = span(target)
     if any(span(prefix).covers(wanted) for prefix in _NOT_ROUTED):
-        return PacketPath(router=router, reason=f"{target} is not routed: it is valid only on its own link")
+        return _unrouted(router, f"{target} is not routed", "it is valid only on its own link")
     known = [each for each in topology.routes(router.id) if span(each.prefix).covers(wanted)]
     longest = max((each.bits for each in known), default=-1)
     outward = (each for each in outward_prefixes(router, subnets) if span(each).covers(wanted))
@@ -172,7 +174,8 @@ def way(
     if outside > longest:
         return PacketPath(router=router, is_outside=True)
     if not known:
-        return PacketPath(router=router, reason=_no_route(topology, router, target))
+        problem = f"router {router.name!r} has no route to {target}"
+        return _unrouted(router, problem, _pending_peer(topology, router, target))
     route = max(known, key=lambda each: each.bits)
     if route.out_by is not None:
         return PacketPath(router=topology.routers[route.out_by], route=route, is_outside=True)
@@ -258,8 +261,13 @@ def _is_known(hop: Hop, networks: Mapping[str, Network]) -> bool:
     return hop.interface.network in networks
 
 
-def _no_route(topology: Topology, router: Router, target: str) -> str:
-    """Return the reason; it names a router that would have a route, if both sides agreed to be joined."""
+def _unrouted(router: Router, problem: str, explanation: str) -> PacketPath:
+    reason = f"{problem}: {explanation}" if explanation else problem
+    return PacketPath(router=router, reason=reason, explanation=explanation)
+
+
+def _pending_peer(topology: Topology, router: Router, target: str) -> str:
+    """Return which router would have a route if both sides agreed to be joined; "" if none would."""
     for one, other in sorted(topology.one_sided()):
         far = other if router.id == one else one
         if router.id not in (one, other) or not _is_on_subnet_of(topology, far, target):
@@ -267,10 +275,10 @@ def _no_route(topology: Topology, router: Router, target: str) -> str:
         asking, asked = topology.routers.get(one), topology.routers.get(other)
         if asking is not None and asked is not None:
             return (
-                f"router {router.name!r} has no route to {target}: router {asking.name!r} wants to be "
+                f"router {asking.name!r} wants to be "
                 f"joined to {asked.name!r}, which has not agreed yet: {_agreeing(asked, asking)}"
             )
-    return f"router {router.name!r} has no route to {target}"
+    return ""
 
 
 def _is_on_subnet_of(topology: Topology, router: str, target: str) -> bool:
