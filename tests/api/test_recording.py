@@ -66,6 +66,22 @@ def test_a_recording_outlasts_its_token_and_its_server_and_has_its_last_connecti
     assert "without the store or the server" in rules
 
 
+def test_parts_have_newer_fields_only_on_request_because_older_commands_refuse_them(site):
+    env = {
+        "PLAIT_SERVER": site.server.url,
+        "PLAIT_TOKEN": site.new_token("first", "shop"),
+        "PLAIT_CONFIG": os.devnull,
+    }
+    command = [*PLAIT, "suggest", "--follow", "--for=0.1", "--output=json"]
+    older, newer = (
+        json.loads(subprocess.check_output([*command, *options], env=env).splitlines()[0])
+        for options in ([], ["--lookups"])
+    )
+    known = "format project began ended watched_s lost_s silent_s missed groups endpoints connections"
+    assert older.keys() == set(known.split())
+    assert "lookups" in newer
+
+
 def test_rules_from_a_file_ask_the_server_for_the_ports(site, tmp_path):
     env = {
         "PLAIT_SERVER": site.server.url,

@@ -243,9 +243,11 @@ def address_group_prefix(lens: Lens, id: str) -> Iterator[Flow]:
     return prefix_clauses(lens, lens.address_groups_with(id), id)
 
 
-def prefix_clauses(lens: Lens, sets: Iterable[str], prefix: str) -> Iterator[Flow]:
-    """Yield the flows that put a prefix or an address into these sets, in all networks."""
-    return _clauses(_sets(lens, sets), prefix, {})
+def prefix_clauses(
+    lens: Lens, sets: Iterable[str], prefix: str, *, tcp_port: int | None = None
+) -> Iterator[Flow]:
+    """Yield the flows that put a prefix or an address, or one port of it, into these sets in all networks."""
+    return _clauses(_sets(lens, sets), prefix, {}, tcp_port=tcp_port)
 
 
 def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:
@@ -279,9 +281,13 @@ def _clauses_by_address(
     ]
 
 
-def _clauses(sets: _Sets, prefix: str, scope: Fields, *, mac: int | None = None) -> Iterator[Flow]:
-    for table, end in ((Table.EGRESS_RULES, "eth_dst"), (Table.INGRESS_RULES, "eth_src")):
-        fields = {**scope, **from_or_to(table, prefix), **({} if mac is None else {end: mac})}
+def _clauses(
+    sets: _Sets, prefix: str, scope: Fields, *, mac: int | None = None, tcp_port: int | None = None
+) -> Iterator[Flow]:
+    for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src")):
+        fields = {**scope, **from_or_to(table, prefix), **({} if mac is None else {f"eth_{end}": mac})}
+        if tcp_port is not None:
+            fields |= {"ip_proto": Protocol.TCP.number, f"tcp_{end}": tcp_port}
         matched = match(**fields)
         for priority, parts in sets:
             for more, clauses in apart(parts, POLICY):

@@ -19,6 +19,7 @@ from plait import features
 from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, leave, leave_directly
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
+from plait.model.openings import OwnAddresses
 from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
@@ -96,9 +97,13 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConnectionCheck:
-    """Decides connections from all that was read. `unready`: by id, why ports can't be reached."""
+    """Decides connections from all that was read. `unready`: by id, why ports can't be reached.
 
-    def __init__(self, stored: Stored, unready: Mapping[str, str]) -> None:
+    `own` stands in for the addresses of hosts and subnets, if those were not read.
+    """
+
+    def __init__(self, stored: Stored, unready: Mapping[str, str], own: OwnAddresses | None = None) -> None:
+        self._own = own
         self._stored = stored
         self._unready = unready
         self._topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
@@ -149,10 +154,8 @@ class ConnectionCheck:
         """
         if sender is not None and receiver is not None and (reason := _separation(sender, receiver)):
             return reason
-        if sender is not None and attempt.domain is not None:
-            groups, rules = self._policy(sender)
-            if (group := name_refused_by(sender, attempt.domain, groups=groups, rules=rules)) is not None:
-                return f"security group {group.name!r} restricts DNS, and no rule allows this name"
+        if sender is not None and attempt.domain and (reason := self.lookup_denial(sender, attempt.domain)):
+            return reason
         ends = ((sender, Direction.EGRESS, receiver), (receiver, Direction.INGRESS, sender))
         for is_answer, (port, direction, peer) in product((False, True), ends):
             if port is None:
@@ -161,6 +164,16 @@ class ConnectionCheck:
             if reason := self.denied(judgement):
                 return f"its answer does not come back: {reason}" if is_answer else reason
         return ""
+
+    def lookup_denial(self, sender: Port, name: str) -> str:
+        """Return why a port may not resolve an outside name; "" if it may."""
+        groups, rules = self._policy(sender)
+        group = name_refused_by(sender, name, groups=groups, rules=rules)
+        return (
+            ""
+            if group is None
+            else f"security group {group.name!r} restricts DNS, and no rule allows this name"
+        )
 
     def onward(self, sender: Port, hop: FirstHop, network: str, target: str) -> PacketPath:
         """Return the path from a service to its backend in `network`, after the first hop to the service."""
@@ -388,13 +401,14 @@ class ConnectionCheck:
             for holder in self._holders.get((network, other), ()):
                 if holder.id not in self._unready:
                     members.update(holder.groups)
+        own = OwnAddresses() if attempt.domain is None else self._own or self._stored.own_addresses()
         return judge(
             port,
             direction,
             attempt,
             groups=groups,
             rules=rules,
-            sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names),
+            sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names, own),
         )
 
     def _policy(self, port: Port) -> tuple[list[Group], list[Rule]]:

@@ -1,15 +1,17 @@
 """The interface by which a feature takes part in diagnosis."""
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from plait.diagnose.live.summaries import RecordLens, Summary
+    from plait.diagnose.why import Question, WhyVerdict
     from plait.features import Placed
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
     from plait.model.entities import Entity, Port
     from plait.model.faults import Fault
+    from plait.model.sites import Site
     from plait.model.verdict import Attempt
     from plait.model.view.view import View
     from plait.store.api import Store
@@ -56,6 +58,31 @@ class Diagnosis:
     def separation(self, sender: "Port", receiver: "Port") -> str:
         """Return why no packet passes from one port to another, whatever their rules are; "" if one may."""
         return ""
+
+    def group_of(self, port: "Port") -> str:
+        """Return the security group by which a rule should name one of the feature's own ports; else ""."""
+        return ""
+
+    def sites(self, records: Callable[[type[Any]], Iterable[Any]]) -> Iterable["Site"]:
+        """Return the sites of a project, whose `records` of each kind are given."""
+        return ()
+
+    async def sites_at(self, store: "Store", port: "Port") -> Iterable[tuple["Site", int]]:
+        """Return the sites that a port serves, each with its TCP port for it."""
+        return ()
+
+    async def why_name(
+        self,
+        store: "Store",
+        project: str,
+        name: str,
+        question: "Question",
+        *,
+        source: str,
+        client: str | None,
+    ) -> "WhyVerdict | None":
+        """Return the verdict if the feature serves `name`. The sender is `client`, or else `source`."""
+        return None
 
     # -- for a feature that sends packets through further ports
 

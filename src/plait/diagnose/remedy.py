@@ -2,12 +2,13 @@
 
 from collections.abc import Iterable, Mapping
 
+from plait import features
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
-from plait.model.domains import is_public
 from plait.model.entities import Health, Port
 from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.faults import FaultKind
+from plait.model.openings import opening
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
@@ -41,15 +42,24 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
         return f"'plait connect {name} {other}' lets them reach each other"
     if rule is not None and rule.priority == MAX_PRIORITY:
         return f"'plait rule remove {name} {rule.name}' removes that rule"
-    is_by_name = attempt.domain and denial.direction is Direction.EGRESS and is_public(attempt.target)
     options = [
         *(["--egress"] if denial.direction is Direction.EGRESS else []),
         *([] if rule is None else [f"--priority {rule.priority + 1}"]),
         f"--protocol {attempt.protocol}",
         *([f"--port {attempt.number}"] if attempt.protocol.has_ports else []),
-        f"--domain {attempt.domain}" if is_by_name else f"--cidr {attempt.other(denial.direction)}",
+        _other_side(stored, attempt, denial.direction),
     ]
     return f"'plait rule add {name} {' '.join(options)}' allows it"
+
+
+def _other_side(stored: Stored, attempt: Attempt, direction: Direction) -> str:
+    address = attempt.other(direction)
+    if attempt.domain and direction is Direction.EGRESS:
+        is_opened = opening(address, None, stored.own_addresses()).admits(attempt.tcp_port)
+        return f"--domain {attempt.domain}" + ("" if is_opened else f" --cidr {address}")
+    holders = (port for port in stored.ports.values() if address in port.ips)
+    groups = (feature.group_of(port) for port in holders for feature in features.DIAGNOSIS)
+    return next((f"--group {group}" for group in groups if group), f"--cidr {address}")
 
 
 def by_network_policy(pod: str, direction: Direction) -> str:

@@ -25,6 +25,7 @@ from plait.model import checks, domains, spelling
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.flooding import is_switch_port
+from plait.model.openings import stand_ins
 from plait.model.policy import Group, Protocol
 from plait.model.services import Service
 from plait.model.verdict import Attempt, Judgement, name_refused_by
@@ -162,11 +163,20 @@ async def _between(records: QuestionRecords, pair: Pair, target: str, question: 
         await records.outside()
         unready = await records.unready()
         answer = _answer(records.stored, unready, sender, resolved, attempt)
-        return _with_refused_name(await _entering_again(records, answer))
+        return _with_refused_name(await _entering_again(records, answer), question)
 
     found = resolved.port or resolved.service
     is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
-    return await _completed(records, ask, is_by_name=is_by_name)
+    answer = await _completed(records, ask, is_by_name=is_by_name)
+    if resolved.domain and question.to_address is None and answer.denial is not None:
+        rules = [rule for rule in records.stored.rules.values() if rule.group in sender.groups]
+        for address in stand_ins(resolved.domain, rules):
+            within = Pair(sender, _unresolved(resolved.domain, address))
+            if (
+                other := await _between(records, within, target, replace(question, to_address=address))
+            ).passes:
+                return other
+    return answer
 
 
 def _outside_target(sender: Port, name: str, question: Question) -> Target:
@@ -174,12 +184,15 @@ def _outside_target(sender: Port, name: str, question: Question) -> Target:
     if question.to_address is not None:
         return Target(address=str(spelling.address(question.to_address)), domain=name)
     source = question.from_address or next(iter(sender.ips), "")
-    address = domains.SOME_PUBLIC_ADDRESS[6 if ":" in source else 4]
+    return _unresolved(name, domains.SOME_PUBLIC_ADDRESS[6 if ":" in source else 4])
+
+
+def _unresolved(name: str, address: str) -> Target:
     note = f"{name} is an outside name, for which {address} stands in; --to-address names a real address"
     return Target(address=address, note=note, domain=name)
 
 
-def _with_refused_name(answer: WhyVerdict) -> WhyVerdict:
+def _with_refused_name(answer: WhyVerdict, question: Question) -> WhyVerdict:
     """Put a refusal of the DNS query before all other reasons."""
     sender, attempt, stored = answer.source, answer.attempt, answer.stored
     if sender is None or attempt is None or attempt.domain is None:
@@ -188,6 +201,9 @@ def _with_refused_name(answer: WhyVerdict) -> WhyVerdict:
         sender, attempt.domain, groups=stored.groups.values(), rules=stored.rules.values()
     )
     if group is None:
+        rule = None if answer.there is None else answer.there.outward.rule
+        if question.to_address is None and rule is not None and rule.domain is not None:
+            answer.notes += ("a rule with a domain opens a private address only if it also has --cidr",)
         return answer
     reason = f"security group {group.name!r} restricts DNS, and no rule allows the name {attempt.domain}"
     return replace(answer, reason=reason, refused_by=group)

@@ -18,6 +18,12 @@ def _logged(text: str) -> Logged | None:
     return spelling.choice(Logged, text, "value") if truth is None else Logged.ALL if truth else None
 
 
+def _domain(text: str) -> str:
+    from plait.model.domains import domain  # Listings start faster without it.
+
+    return domain(text)
+
+
 @dataclass(frozen=True, kw_only=True)
 class GroupFields:
     title: str = table.title()
@@ -78,6 +84,16 @@ class GroupFields:
             "--domain implies this.",
         ),
     )
+    lookups: tuple[str, ...] = option(
+        (),
+        "Further domains that its ports resolve, without opening their addresses.",
+        _domain,
+        Flag(
+            "--lookup DOMAIN",
+            "Let restricted members resolve this domain, as for SRV or MX, without opening it; repeatable.",
+            clear=("--no-lookups", "Allow no such lookups."),
+        ),
+    )
 
 
 class GroupRow(TypedDict):
@@ -94,6 +110,7 @@ class GroupRow(TypedDict):
     stateful: bool
     log: str | None
     restrict_dns: bool
+    lookups: list[str]
 
 
 async def group_rows(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:

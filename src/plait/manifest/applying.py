@@ -172,9 +172,9 @@ class Applier:
         plan = await self._changes()
         self.check(plan.report)
         if any(map(is_expectation, self.statements)):
-            plan.report["expectations"] = list(
-                expectations.checked(self.statements, ProjectJudge(plan.after()))
-            )
+            judge = ProjectJudge(plan.after())
+            plan.report["expectations"] = list(expectations.checked(self.statements, judge))
+            plan.report["warnings"] += expectations.warnings(self.statements, judge)
         return plan
 
     async def _changes(self) -> ApplyPlan:
@@ -341,6 +341,7 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
     if any(map(is_expectation, read)):
         judge = ProjectJudge(plan.after(), knows_outside=not unchecked)
         report["expectations"] = list(expectations.checked(read, judge))
+        report["warnings"] += expectations.warnings(read, judge)
     report["warnings"] += (
         f"{each.place}: this depends on another project, so only 'plait diff' can check it"
         for each in unchecked

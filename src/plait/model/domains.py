@@ -20,6 +20,10 @@ from plait.model.entities import LiveHost
 
 DOMAIN_RULES = "domain rules"
 """The ability of an agent to enforce `Rule.domain` and `Group.restrict_dns`."""
+DOMAIN_OPTIONS = "domain options"
+"""The ability to enforce `Group.lookups`, and a rule that has both a domain and a prefix."""
+MAX_LOOKUPS = 256
+"""In the record of one security group."""
 ANY_NAME = "*"
 MAX_PUBLIC_ADDRESSES = 64
 """In the record of one host, which all others read."""

@@ -639,6 +639,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     budgets: str = ""
     addresses: tuple[str, ...] = ()
     public_addresses: tuple[str, ...] = ()
+    site_ports: tuple[int, ...] = ()
+    """The TCP ports at which it serves public sites, and which rules with domains may therefore open."""
     is_unattended: bool = False
 
     @property

@@ -200,7 +200,7 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
     """A request to report the packets of `filter` in a project, or the path of `probe`.
 
     `number` is unique among present observations, `id` among all. A host reports at most once in
-    `interval_s`, with at most `samples` samples.
+    `interval_s`, with at most `samples` samples. `has_lookups`: it also reports the names that ports resolve.
     """
 
     kind: ClassVar[str] = "observation"
@@ -213,6 +213,7 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
     stage: Stage = Stage.WATCH
     interval_s: float = MIN_INTERVAL_S
     samples: int = MAX_SAMPLES
+    has_lookups: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "observation id")
@@ -226,12 +227,14 @@ class End(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """One end of a packet: its address, its transport's port `number`, and its endpoint's `port` (id).
 
     `domain`: the DNS name that the sender resolved to this outside address, or that it was refused.
+    `other_domains`: the earlier names with the same address, any of which the sender may have meant.
     """
 
     address: str
     number: int | None = None
     port: str | None = None
     domain: str | None = None
+    other_domains: tuple[str, ...] = ()
 
 
 class Hop(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
@@ -266,7 +269,8 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     `sequence` numbers the samples' reports; `stage` is the one that the host has carried out; `problem` is
     the reason why it can't observe now. `has_gap`: the switch was unavailable for a time. `missed`:
     the samples of new connections in this run that exceeded the rates. `unsampled`: the other allowed
-    packets that did, among which may be the first datagram of an unfiltered port.
+    packets that did, among which may be the first datagram of an unfiltered port. `lookups`: the ids of
+    ports, each with a name that was not reported for it yet.
     """
 
     kind: ClassVar[str] = "report"
@@ -280,3 +284,4 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     drops: tuple[tuple[Cause, int], ...] = ()
     missed: int = 0
     unsampled: int = 0
+    lookups: tuple[tuple[str, str], ...] = ()

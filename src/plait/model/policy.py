@@ -141,7 +141,8 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     `log` log. For an accepted connection, only the first packet is logged.
 
     `restrict_dns`: its ports resolve only Plait's own names, and those that the rules of their groups allow.
-    A rule with a domain has the same effect.
+    A rule with a domain has the same effect. `lookups`: further domains that they resolve then, and whose
+    addresses are not opened, such as those of SRV and MX records.
 
     `containers`: the workloads (`Port.workload`) whose ports are its members, sorted.
 
@@ -164,6 +165,7 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     chains: tuple[str, ...] = ()
     restrict_dns: bool = False
     containers: tuple[str, ...] = ()
+    lookups: tuple[str, ...] = ()
 
     @property
     def needs_schema(self) -> int:
@@ -184,7 +186,8 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     `remote_group`, `address_group`, `domain` is the remote side; without any of them the rule matches every
     address. `log`: first packets and denied packets are logged.
 
-    `domain` (`domains.py`) stands for the addresses that the group's ports have resolved such names to.
+    `domain` (`domains.py`) stands for the addresses that the group's ports have resolved such names to:
+    the public ones, or together with `cidr` those in that prefix.
 
     A rule for one kind of message of both ICMPs has family 4, `icmp_type`, and `icmpv6_type`. So agents that
     don't know the latter yet apply it to IPv4.
@@ -265,7 +268,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def address_set(self) -> str | None:
         """The id of the remote side's set of addresses in a switch: `remote_set`, or that of its domain."""
-        return self.remote_set if self.domain is None else domain_set(self.group, self.domain)
+        return self.remote_set if self.domain is None else domain_set(self.group, self.domain, self.cidr)
 
     def _check_protocol(self) -> None:
         if self.protocol.recorded != (self.protocol, None):
@@ -330,7 +333,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         from plait.model.domains import check_canonical  # Listings start faster without it.
 
         check_canonical(self.domain)
-        if self.cidr is not None or self.remote_set is not None:
+        if self.remote_set is not None:
             raise Invalid(f"a rule has only one remote side: give domain {self.domain} a rule of its own")
         if self.direction is not Direction.EGRESS:
             raise Invalid(f"domain {self.domain} can only be a destination: make it an egress rule")
@@ -341,9 +344,9 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
             )
 
 
-def domain_set(group: str, domain: str) -> str:
+def domain_set(group: str, domain: str, cidr: str | None = None) -> str:
     """Return the id of the set of addresses that the ports of a security group (id) have for a domain."""
-    return f"{group}/{domain}"
+    return f"{group}/{domain}" if cidr is None else f"{group}/{domain}/{cidr}"
 
 
 class AddressGroup(Titled, frozen=True, kw_only=True, gc=False):

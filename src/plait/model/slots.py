@@ -56,7 +56,7 @@ def slots_of(rule: Rule) -> tuple[Slot, ...]:
 
 def other_side(rule: Rule) -> str | None:
     """Return the remote side of a rule: a prefix or the id of a set; None: any address of its families."""
-    if rule.cidr is not None:
+    if rule.cidr is not None and rule.domain is None:
         return None if rule.cidr.endswith("/0") else rule.cidr
     return rule.address_set
 

@@ -13,6 +13,7 @@ import msgspec
 from plait.model import checks, domains
 from plait.model.checks import Invalid, ip
 from plait.model.entities import Port
+from plait.model.openings import OwnAddresses, opening
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.topology import span
 
@@ -51,6 +52,10 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
     def family(self) -> int:
         """4 or 6."""
         return 6 if ":" in self.target else 4
+
+    @property
+    def tcp_port(self) -> int | None:
+        return self.number if self.protocol is Protocol.TCP else None
 
     @property
     def answer(self) -> "Attempt":
@@ -93,12 +98,14 @@ class RemoteSets(msgspec.Struct, frozen=True):
     """Members of the sets that rules refer to, by id.
 
     `members`: remote address -> the security groups of the ports that have it, as far as the port's domain
-    reaches; `prefixes`: contents of address groups; `names`: the names of all groups.
+    reaches; `prefixes`: contents of address groups; `names`: the names of all groups; `own`: the addresses
+    that domains don't open.
     """
 
     members: Mapping[str, frozenset[str]]
     prefixes: Mapping[str, frozenset[str]]
     names: Mapping[str, str] = {}
+    own: OwnAddresses = OwnAddresses()
 
     def name(self, id: str) -> str:
         """Return the name of a security group or address group; its id if the name is unknown."""
@@ -162,12 +169,18 @@ def dns_restricted_by(groups: Iterable[Group], rules: Iterable[Rule]) -> Group |
     return min(restricting, key=lambda each: each.id, default=None)
 
 
+def resolvable(groups: Iterable[Group], rules: Iterable[Rule]) -> frozenset[str]:
+    """Return the domains that a restricted port with these security groups and rules may resolve."""
+    return frozenset(rule.domain for rule in rules if rule.domain).union(*(group.lookups for group in groups))
+
+
 def name_refused_by(port: Port, name: str, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
     """Return the security group that keeps a port from resolving a name outside of Plait; None if it may."""
-    own, covering = [rule for rule in rules if rule.group in port.groups], set(domains.covering(name))
-    if not port.security or any(rule.domain in covering for rule in own):
+    groups = [group for group in groups if group.id in port.groups]
+    rules = [rule for rule in rules if rule.group in port.groups]
+    if not port.security or not resolvable(groups, rules).isdisjoint(domains.covering(name)):
         return None
-    return dns_restricted_by((each for each in groups if each.id in port.groups), own)
+    return dns_restricted_by(groups, rules)
 
 
 def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:
@@ -186,16 +199,17 @@ def mismatch(rule: Rule, attempt: Attempt, sets: RemoteSets) -> str:
     if rule.icmp_code is not None and rule.icmp_code != attempt.icmp_code:
         return f"it is for ICMP code {rule.icmp_code}"
     if rule.domain is not None:
-        return _not_the_domain(rule.domain, attempt)
+        return _not_the_domain(rule, attempt, sets.own)
     return _not_the_other_side(rule, attempt.other(rule.direction), sets)
 
 
-def _not_the_domain(domain: str, attempt: Attempt) -> str:
+def _not_the_domain(rule: Rule, attempt: Attempt, own: OwnAddresses) -> str:
     if attempt.domain is None:
-        return f"it is for the addresses that {domain} was resolved to"
-    if domain not in domains.covering(attempt.domain):
-        return f"it is for domain {domain}"
-    return "" if domains.is_public(attempt.target) else f"{attempt.target} is not a public address"
+        return f"it is for the addresses that {rule.domain} was resolved to"
+    if rule.domain not in set(domains.covering(attempt.domain)):
+        return f"it is for domain {rule.domain}"
+    opened = opening(attempt.target, rule.cidr, own)
+    return "" if opened.admits(attempt.tcp_port) else opened.refusal
 
 
 def _not_the_other_side(rule: Rule, other: str, sets: RemoteSets) -> str:

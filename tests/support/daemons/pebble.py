@@ -20,6 +20,8 @@ from plait.lab.internet.ca import NAME, LabCa
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 
+_OTHER_RECORDS = {"MX": f"10 {NAME}.", "SRV": f"0 0 443 {NAME}."}
+
 
 class Pebble(LabCa):
     """`records`: the address of each name in the DNS. `asked`: the names that any client has looked up.
@@ -73,4 +75,6 @@ class Pebble(LabCa):
             response.set_rcode(dns.rcode.NXDOMAIN)
         elif question.rdtype == (dns.rdatatype.AAAA if ":" in address else dns.rdatatype.A):
             response.answer.append(dns.rrset.from_text(question.name, 0, "IN", question.rdtype, address))
+        elif (value := _OTHER_RECORDS.get(question.rdtype.name)) is not None:
+            response.answer.append(dns.rrset.from_text(question.name, 0, "IN", question.rdtype, value))
         return response.to_wire()

@@ -67,7 +67,7 @@ port create metal --network out --bare-metal
 port create switch --network web --no-port-security --unknown-addresses
 subnet create 10.8.0.0/24 --network vault --gateway-port
 metadata set a --user-data {folder}/data --ssh-key {folder}/key --instance i-1 --tenant t-1
-group create named --container shop/web --restrict-dns --egress deny
+group create named --container shop/web --restrict-dns --lookup _db._tcp.example.com --egress deny
 rule add named --egress --domain *.example.com --protocol tcp --port 443
 connect a plain
 disconnect web bare

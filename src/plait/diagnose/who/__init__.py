@@ -6,6 +6,7 @@ outside.py  clients that come by floating IPs, published ports and routed IPv6
 
 import msgspec
 
+from plait import features
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
@@ -15,6 +16,7 @@ from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
 from plait.model.entities import Port
+from plait.model.policy import Protocol
 from plait.store.api import Store
 
 
@@ -51,7 +53,15 @@ async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")
-    inside = sources(stored, check, port, [each for each in senders if each.id not in unready], only)
+    senders = [each for each in senders if each.id not in unready]
+    inside = sources(stored, check, port, senders, only)
+    for feature in features.DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
+        proxies = list(filter(feature.group_of, senders))
+        for site, number in await feature.sites_at(store, port) if proxies else ():
+            reaching = sources(stored, check, port, proxies, TrafficFilter(Protocol.TCP, number))
+            if only.number in (None, number) and any(reaching):
+                visitors = "everybody" if site.clients is None else ", ".join(site.clients) or "devices"
+                notes.append(f"the proxy brings the visitors of {site.name} to tcp {number}: {visitors}")
     outside = await clients(store, stored, check, port, only)
     return Reachers(
         port=port, stored=stored, sources=tuple(inside), outside=tuple(outside), notes=tuple(notes)

@@ -37,7 +37,7 @@ from plait.model.entities import Network, OtherNames, Port
 from plait.model.lookups import LookupKind, Question
 from plait.model.policy import Action, Group, Rule
 from plait.model.services import Backend, Service
-from plait.model.verdict import dns_restricted_by
+from plait.model.verdict import dns_restricted_by, resolvable
 from plait.model.view.autoconfiguration import named
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -224,9 +224,8 @@ def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:
     ]
     if (restricting := dns_restricted_by(groups, rules)) is None:
         return None
-    domains = frozenset(rule.domain for rule in rules if rule.domain is not None)
     sets = frozenset(rule.address_set for rule in rules if rule.address_set is not None)
-    return Restriction(sets, restricting.id, domains, logs(lens, ids, Action.DENY))
+    return Restriction(sets, restricting.id, resolvable(groups, rules), logs(lens, ids, Action.DENY))
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:

@@ -1,6 +1,6 @@
 """Learns the addresses of domains from the resolver, and removes them when they have expired.
 
-Rule 1: an address belongs to a security group and a domain. Only public addresses that are not Plait's count.
+Rule 1: an address belongs to a security group and a domain. `model/openings.py` decides which count.
 Rule 2: an address expires a grace period after its TTL and its last connection. Where connections can't be
 listed (under a controller, in a stateless group), each port that has resolved it counts as a connection.
 Rule 3: at a limit, the oldest unused addresses whose TTL has ended are removed. If there are none, the answer
@@ -29,11 +29,13 @@ from plait.features.domains.own_addresses import OwnAddressFollower
 from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import DOMAIN_RULES, covering, is_public
+from plait.model.domains import DOMAIN_OPTIONS, DOMAIN_RULES, covering
 from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
+from plait.model.openings import opening
 from plait.model.policy import Action, Group, Rule
 from plait.model.slots import slots_of
+from plait.model.verdict import resolvable
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
 from plait.net.appctl import AppctlError
@@ -76,7 +78,7 @@ def parts(driver: Driver) -> Iterator[Part]:
 class DomainRules(Part):
     """The learned addresses of one host."""
 
-    abilities = (DOMAIN_RULES,)
+    abilities = DOMAIN_RULES, DOMAIN_OPTIONS
 
     def __init__(self, driver: Driver) -> None:
         self._engine, self._view, self._switch = driver.engine, driver.engine.view, driver.switch
@@ -131,17 +133,19 @@ class DomainRules(Part):
     async def _open(self, request: OpenAddresses) -> OpenResult | None:
         """Return when the switch allows the addresses of an answer; None if that takes too long."""
         rules = self._rules_for(request)
+        if not rules and self._is_lookup(request):
+            return OpenResult(request.number)
         if not rules or not self._own.are_known():
             return OpenResult(request.number, is_refused=True)
         until = math.ceil(time.time()) + min(request.ttl_s, MAX_TTL_S)
         if until + self._grace_s < time.time():
             return OpenResult(request.number)
-        records = {
-            DomainAddress(rule.group, rule.domain or "", address, until)
+        answered = (
+            DomainAddress(rule.group, rule.domain or "", address, until, cidr=rule.cidr)
             for rule in rules
             for address in request.addresses[:MAX_ADDRESSES]
-            if self._may_open(rule.group, address)
-        }
+        )
+        records = set(filter(None, map(self._opened, answered)))
         if self._full_groups(records) and not await self._evict_for(records):
             return OpenResult(request.number, is_refused=True)
         renewed = (self._renewed(each, request.port) for each in records)
@@ -164,25 +168,30 @@ class DomainRules(Part):
         rules = (rule for id in groups for rule in self._view.members("domain rules", id).values())
         return [each for each in rules if isinstance(each, Rule) and each.domain in domains]
 
-    def _may_open(self, group: str, address: str) -> bool:
-        try:
-            if str(checks.ip(address)) != address or not is_public(address):
-                return False
-        except Invalid:
-            return False
-        return not self._own.has(group, address)
+    def _is_lookup(self, request: OpenAddresses) -> bool:
+        port = self._view.get(Port, request.port)
+        groups = (self._view.get(Group, id) for id in (() if port is None else port.groups))
+        return not resolvable(filter(None, groups), ()).isdisjoint(covering(request.name))
+
+    def _opened(self, record: DomainAddress) -> DomainAddress | None:
+        """Return a record with the ports at which its address may be open now; None if at none."""
+        with suppress(Invalid):
+            refusal, tcp_ports = opening(record.address, record.cidr, self._own.of(record.group))
+            if str(checks.ip(record.address)) == record.address and (tcp_ports or not refusal):
+                return replace(record, tcp_ports=tcp_ports)
+        return None
 
     def _remove_own(self, group: str) -> None:
-        """Remove a group's addresses that have become Plait's own."""
+        """Close a group's addresses that have become Plait's own. A lost host's address opens no further."""
         records = (e for e in self._view.members(OF_GROUP, group).values() if isinstance(e, DomainAddress))
-        self._remove([each for each in records if self._own.has(group, each.address)])
+        self._remove([each for each in records if self._opened(each) != each])
 
     def _renewed(self, record: DomainAddress, port: str) -> DomainAddress:
         """Return the record that follows from the known one, and from an answer to a port."""
         known = self._known(record) or record
         members = () if self._can_list(record.group) else self._view.members("ports of group", record.group)
         ports = frozenset(each for each in (*known.ports, port) if each in members)
-        return replace(known, until=max(known.until, record.until), ports=ports)
+        return replace(record, until=max(known.until, record.until), ports=ports)
 
     def _known(self, record: DomainAddress) -> DomainAddress | None:
         return self._view.get(DomainAddress, record.id)

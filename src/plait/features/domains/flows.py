@@ -1,5 +1,6 @@
 """The flows of learned addresses. An address has none while no rule names its domain."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from plait.apps.security_groups import ONWARD, prefix_clauses
@@ -16,10 +17,13 @@ _ABOVE_RULES = 5000
 
 def address(lens: Lens, id: str) -> Iterator[Flow]:
     """Put an address into the sets of the domains that it was resolved for."""
-    records = lens.members(ADDRESS, id).values()
-    yield from prefix_clauses(
-        lens, [each.address_set for each in records if isinstance(each, DomainAddress)], id
-    )
+    sets = defaultdict[int | None, list[str]](list)
+    for record in lens.members(ADDRESS, id).values():
+        if isinstance(record, DomainAddress):
+            for port in record.tcp_ports or (None,):
+                sets[port].append(record.address_set)
+    for port, ids in sets.items():
+        yield from prefix_clauses(lens, ids, id, tcp_port=port)
 
 
 def narrow_cache(lens: Lens, id: str) -> Iterator[Flow]:

@@ -7,9 +7,10 @@ from contextlib import suppress
 
 from plait.agent.driver import Driver
 from plait.agent.part import Part
-from plait.features.domains.view import OF_GROUP, OwnAddresses, own_addresses
-from plait.model.domains import after_nat64, is_public, with_public_addresses
+from plait.features.domains.view import OF_GROUP, own_addresses
+from plait.model.domains import is_public, with_public_addresses
 from plait.model.entities import LiveHost
+from plait.model.openings import OwnAddresses
 from plait.model.view.records import Key
 from plait.net.netlink import all_addresses, subscribe_to_addresses
 from plait.tasks import notices
@@ -32,10 +33,6 @@ class OwnAddressFollower(Part):
         """The sets that all learned addresses of each group were checked against."""
         self._wake = asyncio.Event()
         driver.engine.on_dirty(self._on_dirty, endpoints=False)
-
-    def has(self, group: str, address: str) -> bool:
-        """Whether an address, or the one that it embeds for NAT64, is Plait's own for a security group."""
-        return self._of(group).has(str(after_nat64(address)))
 
     def are_known(self) -> bool:
         """Read this host's addresses if they have changed. Return False if that fails."""
@@ -60,7 +57,7 @@ class OwnAddressFollower(Part):
                     self._wake.set()
                 if reported != (reported := self._local):
                     self._driver.appear_again()
-                sets = {each: self._of(each) for each in self._view.sets(OF_GROUP)}
+                sets = {each: self.of(each) for each in self._view.sets(OF_GROUP)}
                 before, self._checked = self._checked, sets.copy()
                 for group, own in sets.items():
                     if own != before.get(group):
@@ -68,10 +65,13 @@ class OwnAddressFollower(Part):
                 await asyncio.sleep(QUIET_S)
                 await self._wake.wait()
 
-    def _of(self, group: str) -> OwnAddresses:
+    def of(self, group: str) -> OwnAddresses:
+        """Return Plait's own addresses for a security group."""
         if group not in self._of_groups:
             known = own_addresses(self._view, group)
-            self._of_groups[group] = known._replace(addresses=known.addresses | self._local)
+            self._of_groups[group] = known._replace(
+                of_hosts={**dict.fromkeys(self._local, ()), **known.of_hosts}
+            )
             if self._checked.get(group) != self._of_groups[group]:
                 self._checked.pop(group, None)
         return self._of_groups[group]

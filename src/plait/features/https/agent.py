@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.driver import Driver
@@ -25,6 +26,7 @@ from plait.features.https.settings import (
 )
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.plugging import read_call
+from plait.model.entities import LiveHost
 from plait.net.files import write_secret
 from plait.net.namespaces import NamespaceUnusable
 from plait.retry import Retry
@@ -59,6 +61,13 @@ class ProxyCalls(Part):
         self._may_write = is_allowed
         if self._proxy is not None:
             self._proxy.report.allow_writes(is_allowed)
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        """It reads the file, because the host's record must not lose the ports while the agent starts."""
+        with suppress(OSError, msgspec.DecodeError):
+            settings = msgspec.json.decode(self._file.read_bytes(), type=ProxySettings)
+            return replace(here, site_ports=(settings.http_port, settings.https_port))
+        return replace(here, site_ports=())
 
     def handlers(self) -> Mapping[str, Handler]:
         return {"proxy": self._show, "proxy setup": self._set_up, "proxy remove": self._remove}
@@ -115,6 +124,7 @@ class ProxyCalls(Part):
                 raise
             self._settings = settings
             self._loaded().use(settings)
+            self._driver.appear_again()
             self._driver.engine.faults.clear(_LEFTOVERS)
             self._is_enabled.set()
 
@@ -141,6 +151,7 @@ class ProxyCalls(Part):
             with suppress(FileNotFoundError):
                 self._file.replace(self._unfinished)
             self._settings = None
+            self._driver.appear_again()
             await self._loaded().remove()
             self._unfinished.unlink(missing_ok=True)
         except _FAILURES as error:

@@ -30,7 +30,7 @@ from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.docker import has_lasting_name
-from plait.model.entities import Network, Port
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.observation import (
     LEASE_S,
     MAX_OBSERVATIONS,
@@ -92,8 +92,13 @@ class Inquiry:
         self._reports: dict[str, Report] = {}
         self._runs: dict[tuple[str, str], Report] = {}
         self.samples: list[tuple[str, Sample]] = []
+        self.lookups: list[tuple[str, str]] = []
         self.saturated: set[str] = set()
         self.lost_reports = 0
+
+    @property
+    def living(self) -> list[LiveHost]:
+        return [each.live for each in self._hosts if each.live is not None]
 
     @property
     def answering(self) -> list[str]:
@@ -190,7 +195,8 @@ class Inquiry:
         before = self._runs.get((host, report.run))
         if before is None or before.sequence != report.sequence:
             known = 0 if before is None else before.sequence
-            self.lost_reports += max(0, report.sequence - known - bool(report.samples))
+            self.lost_reports += max(0, report.sequence - known - bool(report.samples or report.lookups))
+            self.lookups += report.lookups
             self.samples += ((host, each) for each in report.samples)
             if report.samples and len(report.samples) >= self._observation.samples:
                 self.saturated.add(host)
@@ -206,11 +212,13 @@ class Inquiry:
 
 
 @asynccontextmanager
-async def inquire(store: Store, project: str, about: Filter | LiveProbe) -> AsyncIterator[Inquiry]:
+async def inquire(
+    store: Store, project: str, about: Filter | LiveProbe, *, has_lookups: bool = False
+) -> AsyncIterator[Inquiry]:
     """Put a question, and enter once the hosts watch. Raises IntentError, StoreError."""
     hosts = await host_states(store)
     interval_s = max(MIN_INTERVAL_S, len(hosts) / REPORTS_PER_S)
-    asked = Observation(id=secrets.token_hex(6), number=0, project=project)
+    asked = Observation(id=secrets.token_hex(6), number=0, project=project, has_lookups=has_lookups)
     if isinstance(about, Filter):
         samples = min(MAX_SAMPLES, round(SAMPLES_PER_S * interval_s / max(1, len(hosts))))
         asked = replace(asked, filter=about, interval_s=interval_s, samples=samples)

@@ -14,31 +14,40 @@ from plait.model.view.view import View
 from plait.wire.dns import PORT
 
 MAX_OF_PORT = 1024
+MAX_OF_ADDRESS = 8
 
 
 class ResolvedNames:
-    """For each port of this host, the last name of each of its last `MAX_OF_PORT` addresses."""
+    """For each local port, its last `MAX_OF_PORT` names, and those of as many addresses, newest first."""
 
     def __init__(self) -> None:
-        self._of_port: dict[str, OrderedDict[str, str]] = {}
+        self._of_port: dict[str, OrderedDict[str, tuple[str, ...]]] = {}
+        self.lookups: dict[str, OrderedDict[str, None]] = {}
 
     def add(self, resolved: ResolvedName) -> None:
+        lookups = self.lookups.setdefault(resolved.port, OrderedDict())
+        lookups[resolved.name] = None
+        if len(lookups) > MAX_OF_PORT:
+            lookups.popitem(last=False)
         names = self._of_port.setdefault(resolved.port, OrderedDict())
         for address in resolved.addresses:
-            names[address] = resolved.name
+            names[address] = tuple(dict.fromkeys((resolved.name, *names.get(address, ()))))[:MAX_OF_ADDRESS]
             names.move_to_end(address)
         while len(names) > MAX_OF_PORT:
             names.popitem(last=False)
 
     def forget(self, port: str) -> None:
         self._of_port.pop(port, None)
+        self.lookups.pop(port, None)
 
     def named(self, sample: Sample) -> Sample:
-        """Return a sample with the name of its destination, if that is outside and has none yet."""
+        """Return a sample with the names of its destination, if that is outside. Its `domain` stays."""
         end, names = sample.destination, self._of_port.get(sample.source.port or "")
-        if names is None or end.port is not None or end.domain is not None or end.address not in names:
+        if names is None or end.port is not None or end.address not in names:
             return sample
-        return replace(sample, destination=replace(end, domain=names[end.address]))
+        domain = end.domain or names[end.address][0]
+        others = tuple(name for name in names[end.address] if name != domain)
+        return replace(sample, destination=replace(end, domain=domain, other_domains=others))
 
 
 def refusal_sample(view: View, port: Port, refused: RefusedName, filter: Filter) -> Sample | None:

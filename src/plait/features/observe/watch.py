@@ -35,6 +35,8 @@ from plait.wire.openflow.multipart import MeterStats
 
 _GENERAL = (*map(Cause, Reason), *(Cause(Reason.NO_GROUP, each) for each in Direction))
 
+MAX_LOOKUPS = 500
+"""In one report."""
 REMEMBERED = 4096
 IDLE_S = 30.0
 """A connection without a sample for so long is shown again. The fast path asks the switch every 10 s."""
@@ -66,6 +68,7 @@ class HostObservation:
         self._counted = dict.fromkeys(DROPS)
         self._connections = SeenConnections()
         self._samples: dict[Sample, tuple[float, int]] = {}
+        self._sent_lookups: set[tuple[str, str]] = set()
         self._sampled_at: dict[Cause, float] = {}
 
     def record(self) -> Observed | None:
@@ -146,7 +149,8 @@ class HostObservation:
     def take_report(self, stage: Stage, problem: str) -> Report | None:
         """Return the next report; None if the store has all of it. Set `reported` once it is written."""
         samples, self._samples = self._samples, {}
-        self._sequence += bool(samples)
+        lookups = self._take_lookups() if self.observation.has_lookups else ()
+        self._sequence += bool(samples or lookups)
         report = Report(
             run=self._run,
             sequence=self._sequence,
@@ -161,8 +165,25 @@ class HostObservation:
             missed=self.counters.missed,
             unsampled=self.counters.unsampled,
             drops=tuple(self.counters.drops.items()),
+            lookups=lookups,
         )
-        return None if self.reported is not None and report == replace(self.reported, samples=()) else report
+        return (
+            None
+            if self.reported is not None and report == replace(self.reported, samples=(), lookups=())
+            else report
+        )
+
+    def _take_lookups(self) -> tuple[tuple[str, str], ...]:
+        ports = filter(None, (self._view.get(Port, id) for id in self._names.lookups))
+        known = {
+            (port.id, name)
+            for port in ports
+            if port.project == self.observation.project
+            for name in self._names.lookups[port.id]
+        }
+        self._sent_lookups &= known if self.reported is not None else set()
+        self._sent_lookups.update(new := sorted(known - self._sent_lookups)[:MAX_LOOKUPS])
+        return tuple(new)
 
 
 class SeenConnections:

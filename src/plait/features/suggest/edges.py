@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.features.https.model import DEVICES_GROUP
 from plait.features.observe.rows import EndRow, FlowRow
 from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
@@ -107,7 +108,7 @@ def members_of(
 ) -> dict[Node, Member]:
     """Return the members by their own nodes. `groups`: names by id. `services`: names by a backend's port id.
 
-    A port's own group does not count, and neither do those that close or log a port.
+    A port's own group does not count, and neither do those that close or log a port, or admit devices.
     """
     alike: defaultdict[Node, list[Port]] = defaultdict(list)
     for port in ports:
@@ -118,7 +119,9 @@ def members_of(
         names = (groups[id] for id in ids if id in groups and not id.startswith(PERSONAL))
         found[node] = Member(
             node=node,
-            groups=tuple(sorted(each for each in names if not each.startswith((CLOSED, "plait-log-")))),
+            groups=tuple(
+                sorted(each for each in names if not each.startswith((CLOSED, "plait-log-", DEVICES_GROUP)))
+            ),
             service=min((services[each.id] for each in own if each.id in services), default=None),
         )
     return found
@@ -277,7 +280,7 @@ def _peer(node: Node) -> dict[str, str]:
 def is_host_name(text: str) -> bool:
     """Whether a name from the wire means only itself in a rule: a query may be for `*.a.example` or `a`."""
     try:
-        return checks.domain(text) == text == domains.domain(text)
+        return "*" not in text and text == domains.domain(text)
     except Invalid:
         return False
 

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 LONGEST_S, RETRY_S = 60.0, 2.0
 LAST_PARTS = 3
 """The parts that a server has to send after Ctrl-C, until they have all earlier connections."""
+_OF_LOOKUPS = "lookups", "allowed_lookups", "own_addresses"
+"""The fields of a part that older commands refuse."""
+
 Watch = Callable[[float, Callable[["Recording"], None]], object]
 PortNetworks = Callable[[str], Mapping[str, str]]
 """Returns the networks of a project's ports, by the ports' names."""
@@ -44,14 +47,20 @@ PortNetworks = Callable[[str], Mapping[str, str]]
 @click.option("--for", "duration_s", type=SECONDS, metavar="TIME", help="Watch for this time.")
 @click.option("--record", metavar="FILE", help="Keep the recording in this file, or continue it.")
 @click.option("--traffic", type=RecordingFile(), multiple=True, help="Include this recording (repeatable).")
+@click.option(
+    "--compose", metavar="PROJECT", multiple=True, help="Close only this Compose project (repeatable)."
+)
 @click.option("--follow", "follows", is_flag=True, help="Print the parts of a recording instead of rules.")
+@click.option("--lookups", "has_lookups", is_flag=True, help="With --follow, print DNS lookups, too.")
 async def suggestions(
     context: Context,
     *,
     duration_s: float | None,
     record: str | None,
     traffic: Sequence["Recording"],
+    compose: Sequence[str],
     follows: bool,
+    has_lookups: bool,
 ) -> Result[dict[str, Any]]:
     """Watch the project's connections, and print the least rules for 'plait apply'.
 
@@ -61,16 +70,19 @@ async def suggestions(
 
     if record is not None or (follows and traffic):
         raise click.UsageError("--follow and the API keep no recording: leave out --record and --traffic")
+    if follows and compose:
+        raise click.UsageError("--follow prints all connections: leave out --compose")
     if follows:
         if context.is_for_people:
             raise click.UsageError("--follow prints data for programs: add -o json")
-        await _watch(
-            context,
-            math.inf if duration_s is None else duration_s,
-            lambda part: context.send(
-                Result(msgspec.json.decode(msgspec.json.encode(part)), is_streamed=True)
-            ),
-        )
+
+        def send(part: "Recording") -> None:
+            fields = msgspec.json.decode(msgspec.json.encode(part))
+            for name in () if has_lookups else _OF_LOOKUPS:
+                del fields[name]
+            context.send(Result(fields, is_streamed=True))
+
+        await _watch(context, math.inf if duration_s is None else duration_s, send)
         return Result({}, is_streamed=True)
     if (duration_s or 0) > LONGEST_S or not (duration_s or traffic):
         raise click.UsageError(f"a request needs --traffic, --follow, or --for of up to {LONGEST_S:g}s")
@@ -79,7 +91,7 @@ async def suggestions(
         await _watch(context, duration_s, parts.append)
     if has_ports(whole := merged(parts)) and not duration_s and whole.project == context.project:
         whole = with_present_ports(whole, await _port_networks(context, whole.project))
-    return _result(whole)
+    return _result(whole, compose)
 
 
 async def _port_networks(context: Context, project: str) -> dict[str, str]:
@@ -97,10 +109,10 @@ async def _watch(context: Context, lasts_s: float, send: Callable[["Recording"],
     await record(context.intent, lasts_s, send)
 
 
-def _result(recording: "Recording") -> Result[dict[str, Any]]:
+def _result(recording: "Recording", compose: Sequence[str]) -> Result[dict[str, Any]]:
     from plait.features.suggest.rules import Suggestion
 
-    suggestion = Suggestion(recording)
+    suggestion = Suggestion(recording, compose)
     return Result({"x-notes": suggestion.notes(), **suggestion.document}, suggestion.lines())
 
 
@@ -135,7 +147,13 @@ class _Suggest(OperationCommand):
 
             limit = [f"--for={lasts_s:.3f}"] if math.isfinite(lasts_s) else []
             with interrupts.deferred() as is_interrupted:
-                if call(["suggest", "--follow", "--output=json", *limit], take) or not limit:
+                words = ["suggest", "--follow", "--output=json", *limit]
+                try:
+                    code = call([*words, "--lookups"], take)
+                except click.UsageError:
+                    ctx.obj.remark("warning: the server records no DNS lookups: upgrade it")
+                    code = call(words, take)
+                if code or not limit:
                     raise click.ClickException("the server has ended the watch: repeat the command")
 
         def port_networks(project: str) -> dict[str, str]:
@@ -163,6 +181,9 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
 
     def add(part: "Recording") -> None:
         nonlocal watched_until, is_failing
+        for name in () if watched_until else values["compose"]:
+            if not any(each.member.node.name.startswith(f"{name}/") for each in part.endpoints):
+                session.remark(f"warning: no container of the Compose project {name!r} runs yet")
         if is_failing:
             part.lost_s, is_failing = max(0, part.began - watched_until), False
         watched_until = part.ended
@@ -190,7 +211,7 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
             whole = with_present_ports(whole, port_networks(whole.project))
         except (StoreError, IntentError, click.ClickException) as error:
             session.remark(f"warning: the rules may name ports that were deleted since: {error}")
-    result = _result(whole)
+    result = _result(whole, values["compose"])
     session.send(result)
     for note in result.value["x-notes"]:
         session.remark(note)

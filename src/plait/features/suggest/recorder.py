@@ -10,7 +10,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
+from itertools import product
 
+from plait.features.devices.model import device_of
+from plait.features.https.paths import SiteBackend, read_backends
+from plait.features.https.proxy.addresses import address_of
 from plait.features.observe.inquiry import Inquiry, inquire
 from plait.features.suggest.edges import Edge, Kind, Node, is_host_name, members_of, node_of
 from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording
@@ -18,12 +22,14 @@ from plait.intent import Intent
 from plait.model import domains
 from plait.model.codec import decode
 from plait.model.docker import has_lasting_name
-from plait.model.entities import Port
+from plait.model.entities import Port, Subnet
 from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
+from plait.model.openings import OwnAddresses, opening
 from plait.model.policy import Direction, Group, Protocol
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
+from plait.store.reads import readable
 from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_SYN
 
 PART_S, WAIT_S, NAMING_S, REMEMBERED_S = 2.0, 2.0, 15.0, 60.0
@@ -32,7 +38,7 @@ _UNNAMED = "connections of containers without a name yet"
 
 async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], None]) -> None:
     """Observe for a time, and send a part every few seconds. Raises IntentError, StoreError."""
-    async with inquire(intent.store, intent.project, Filter()) as inquiry:
+    async with inquire(intent.store, intent.project, Filter(), has_lookups=True) as inquiry:
         recorder, deadline = Recorder(intent, inquiry), time.monotonic() + lasts_s
         following = asyncio.create_task(recorder.follow_ports())
         try:
@@ -69,6 +75,8 @@ class Recorder:
         self._has_ports = asyncio.Event()
         self._groups: Sequence[Group] = ()
         self._networks: dict[str, str] = {}
+        self._sites: Sequence[SiteBackend] = ()
+        self._own = OwnAddresses()
         self._ended = self._read_at = time.time()
         self.has_read = False
 
@@ -98,7 +106,16 @@ class Recorder:
         began = time.time()
         self._groups = await self._intent.groups.list()
         self._networks = {each.id: each.name for each in await self._intent.networks.list()}
+        self._sites = await read_backends(self._intent.store, self._intent.project)
+        self._own = OwnAddresses.of(self._inquiry.living, await self._external_prefixes())
         self._read_at, self.has_read = began, True
+
+    async def _external_prefixes(self) -> list[str]:
+        """An address in another network has a port, and so is no server outside."""
+        store = self._intent.store
+        networks = (key.rpartition("/")[2] for key in (await store.snapshot(keys.EXTERNAL)).items)
+        snapshots = await store.snapshots([keys.subnet.prefix(id) for id in networks])
+        return [subnet.prefix for found in snapshots for subnet in readable(Subnet, found.items)]
 
     async def finish(self, following: asyncio.Task[None]) -> None:
         """Get the hosts' last reports. Raises StoreError."""
@@ -120,12 +137,17 @@ class Recorder:
                 "new connections over the sampling rate": inquiry.missed,
                 "datagrams and packets of open connections over the sampling rate": inquiry.unsampled,
                 "reports of hosts that were lost": inquiry.lost_reports,
+                "the DNS lookups on hosts with an older agent": sum(
+                    domains.DOMAIN_OPTIONS not in host.abilities for host in inquiry.living
+                ),
             }
         )
         part.missed, self._counted = dict(totals - self._counted), totals
         self._waiting += ((now, sample) for _, sample in inquiry.samples)
         inquiry.samples.clear()
         self._add_connections(part, now, wait_s=wait_s, naming_s=naming_s)
+        self._add_lookups(part)
+        part.connections += self._of_sites()
         if self._waiting:
             part.ended -= now - self._waiting[0][0] + PART_S
         self._ended = part.ended = max(part.began, part.ended)
@@ -148,9 +170,39 @@ class Recorder:
             if now - at < (wait_s if is_named else naming_s):
                 self._waiting.append((at, sample))
             elif is_final and is_named:
-                part.connections += _connections(sample, *ports)
+                part.connections += _connections(sample, ports[0], ports[1], self._own)
+                if ports[1] is None:
+                    address = sample.destination.address
+                    opened = opening(address, None, self._own)
+                    if opened.tcp_ports or (opened.refusal and domains.is_public(address)):
+                        part.own_addresses[str(domains.after_nat64(address))] = opened.tcp_ports
             elif is_final:
                 part.missed[_UNNAMED] = part.missed.get(_UNNAMED, 0) + 1
+
+    def _of_sites(self) -> Iterator[Connection]:
+        """Yield a connection with a count of 0 from each proxy to each backend: idle sites need rules."""
+        running = {
+            id: port
+            for id, port in self._ports.items()
+            if id not in self._deleted_at and has_lasting_name(port)
+        }
+        proxies = [port for port in running.values() if port.is_auxiliary]
+        for (site, id, number), proxy in product(self._sites, proxies):
+            if proxy.network == site.service.network and id in running:
+                edge = Edge(node_of(proxy), node_of(running[id]), "tcp", (number, number))
+                yield Connection(edge, 6 if ":" in address_of(site.service) else 4, 0, self._read_at)
+
+    def _add_lookups(self, part: Recording) -> None:
+        """A lookup waits for its container's name. A device's are a person's browsing, and are left out."""
+        lookups, self._inquiry.lookups = self._inquiry.lookups, []
+        for id, name in lookups:
+            if (port := self._ports.get(id)) is None or device_of(port) is not None:
+                continue
+            if has_lasting_name(port):
+                part.lookups.append((node_of(port), name))
+            else:
+                self._inquiry.lookups.append((id, name))
+        part.allowed_lookups = {group.name: group.lookups for group in self._groups if group.lookups}
 
     def _add_endpoints(self, part: Recording) -> None:
         groups, networks = self._groups, self._networks
@@ -177,7 +229,9 @@ def _packet(sample: Sample) -> object:
     return sample.protocol, source.address, source.number, destination.address, destination.number
 
 
-def _connections(sample: Sample, sender: Port | None, receiver: Port | None) -> Iterator[Connection]:
+def _connections(
+    sample: Sample, sender: Port | None, receiver: Port | None, own: OwnAddresses
+) -> Iterator[Connection]:
     """Yield a sample's connection; in both directions if it was open already and its ports tell nothing."""
     try:
         protocol = Protocol(sample.protocol.replace("icmpv6", "icmp"))
@@ -192,7 +246,7 @@ def _connections(sample: Sample, sender: Port | None, receiver: Port | None) -> 
     is_open = protocol is Protocol.TCP and not sample.tcp_flags & TCP_SYN
     is_guessed = is_open and sample.cause.reason is Reason.NO_GROUP and not server < EPHEMERAL[0] <= client
     origin = Node(Kind.ADDRESS, source.address) if sender is None else node_of(sender)
-    targets = list(_outside(destination)) if receiver is None else [node_of(receiver)]
+    targets = list(_outside(destination, protocol, own)) if receiver is None else [node_of(receiver)]
     edges = [(Edge(origin, each, protocol.value, (server, server)), client) for each in targets]
     if is_guessed and destination.domain is None:
         edges.append((Edge(targets[0], origin, protocol.value, (client, client)), server))
@@ -201,9 +255,10 @@ def _connections(sample: Sample, sender: Port | None, receiver: Port | None) -> 
         yield Connection(edge, 6 if ":" in source.address else 4, 1, sample.time, outside, guessed_from)
 
 
-def _outside(end: End) -> Iterator[Node]:
-    """Yield the name of a server, and its address too where a rule for that name would not open it."""
-    if end.domain is not None:
-        yield Node(Kind.DOMAIN, end.domain)
-    if end.domain is None or not is_host_name(end.domain) or not domains.is_public(end.address):
+def _outside(end: End, protocol: Protocol, own: OwnAddresses) -> Iterator[Node]:
+    """Yield the names of a server, and its address too where a rule for a name would not open it."""
+    names = [name for name in (end.domain, *end.other_domains) if name is not None]
+    yield from (Node(Kind.DOMAIN, name) for name in names)
+    is_opened = opening(end.address, None, own).admits(end.number if protocol is Protocol.TCP else None)
+    if not is_opened or not any(map(is_host_name, names)):
         yield Node(Kind.ADDRESS, end.address)

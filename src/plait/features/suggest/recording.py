@@ -77,7 +77,9 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
 class Recording(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """`groups`: the containers that each group names. `silent_s`: the time without reports, by host.
 
-    `missed`: the numbers of all that was seen and not recorded, by a description of it.
+    `missed`: the numbers of all that was seen and not recorded, by a description of it. `lookups`: the
+    names that members resolved. `allowed_lookups`: those that each group had. `own_addresses`: the servers'
+    addresses that are Plait's own, each with the TCP ports that a domain opens there.
     """
 
     format: Literal[1] = 1
@@ -91,6 +93,9 @@ class Recording(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     groups: dict[str, tuple[str, ...]] = {}
     endpoints: list[Endpoint] = []
     connections: list[Connection] = []
+    lookups: list[tuple[Node, str]] = []
+    allowed_lookups: dict[str, tuple[str, ...]] = {}
+    own_addresses: dict[str, tuple[int, ...]] = {}
 
 
 def decoded(content: bytes, file: str) -> Recording:
@@ -114,6 +119,7 @@ def merged(recordings: Iterable[Recording]) -> Recording:
         whole.lost_s += part.lost_s
         whole.silent_s |= {host: whole.silent_s.get(host, 0) + each for host, each in part.silent_s.items()}
         whole.groups |= part.groups
+        whole.own_addresses |= part.own_addresses
         missed.update(part.missed)
     whole.endpoints = _endpoints(parts)
     missed[_NO_ROOM] = max(missed[_NO_ROOM], len(whole.endpoints) - MAX_ENDPOINTS)
@@ -129,6 +135,15 @@ def merged(recordings: Iterable[Recording]) -> Recording:
             whole.connections.append(each)
         else:
             missed["connections beyond the limits of a recording"] += each.count
+    whole.allowed_lookups, sizes = parts[-1].allowed_lookups, Counter[Node]()
+    for node, name in dict.fromkeys(
+        lookup for part in parts for lookup in part.lookups if lookup[0] in known
+    ):
+        if len(whole.lookups) < MAX_CONNECTIONS and sizes[node] < MAX_OF_NODE:
+            sizes[node] += 1
+            whole.lookups.append((node, name))
+        else:
+            missed["lookups beyond the limits of a recording"] += 1
     whole.missed = dict(+missed)
     return whole
 

@@ -9,6 +9,7 @@ from plait.intent.errors import counted
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import CutConnection
 from plait.manifest.plan.verdicts import Party, Place, ProjectJudge, Ruling, packets_of
+from plait.model.openings import OwnAddresses
 from plait.model.policy import Protocol
 from plait.operations.results import Block, Headline
 
@@ -42,7 +43,24 @@ def replay(
             )
             what = f"{edge.source.name} -> {edge.destination.name} {edge.protocol} {edge.ports_text}".strip()
             text.append(Headline("cuts", "red", f"{what} ({counted(each.count, 'connection')}): {reason}"))
-    total = len(recording.connections)
+    connected = {(each.edge.source, each.edge.destination.name) for each in recording.connections}
+    lookups = [lookup for lookup in recording.lookups if lookup not in connected]
+    for node, name in lookups:
+        if reason := new.lookup_denial(node, name):
+            last = time_text(recording.ended)
+            cut.append(
+                CutConnection(
+                    source=node.name,
+                    destination=name,
+                    protocol="dns",
+                    ports=None,
+                    seen=1,
+                    last=last,
+                    reason=reason,
+                )
+            )
+            text.append(Headline("cuts", "red", f"{node.name} -> {name} dns (a lookup): {reason}"))
+    total = len(recording.connections) + len(lookups)
     return cut, [*text, *coverage(recording), f"{len(cut)} of {total} kinds of connections would be cut"]
 
 
@@ -50,7 +68,7 @@ class _Replay:
     """A recording in one state of the project. An endpoint without a port has its recorded groups."""
 
     def __init__(self, recording: Recording, entities: Entities) -> None:
-        self._judge = judge = ProjectJudge(entities)
+        self._judge = judge = ProjectJudge(entities, own=OwnAddresses(recording.own_addresses))
         self._parties: dict[Node, list[Party]] = {}
         self._running: set[Node] = set()
         for member in (each.member for each in recording.endpoints):
@@ -63,6 +81,9 @@ class _Replay:
 
     def runs(self, node: Node) -> bool:
         return node in self._running
+
+    def lookup_denial(self, node: Node, name: str) -> str:
+        return max(self._judge.lookup_denial(party, name) for party in self._parties[node])
 
     def rulings(self, connection: Connection) -> Iterator[Ruling]:
         edge, version = connection.edge, connection.version

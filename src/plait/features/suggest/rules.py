@@ -2,37 +2,47 @@
 
 import json
 import textwrap
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Network
 from typing import Any
 
 from msgspec.structs import replace
 
-from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
+from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, is_host_name, nodes_of
 from plait.features.suggest.recording import Connection, Recording, coverage, is_public_client, time_text
 from plait.intent.errors import counted, some
+from plait.model import domains
+from plait.model.checks import Invalid
 from plait.operations.yaml_text import to_yaml
 
 _OF_PLAIT = "plait-"
+_MANY_SIBLINGS = 5
 
 
 class Suggestion:
-    """`document`: the manifest. `lines`: the same with comments."""
+    """`document`: the manifest. `lines`: the same with comments. Raises Invalid.
 
-    def __init__(self, recording: Recording) -> None:
-        self._recording = recording
+    `compose`: only these Compose projects are closed. Their peers get open groups, by which rules name them.
+    """
+
+    def __init__(self, recording: Recording, compose: Collection[str] = ()) -> None:
+        self._chosen = _chosen(recording, compose)
+        self._recording = _around(recording, self._chosen)
         self._nodes = nodes_of([each.member for each in recording.endpoints], recording.groups)
         self._comments: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._notes: list[str] = []
         self.document: dict[str, Any] = {"groups": {}}
         self._add_groups()
         self._add_rules()
+        self._add_lookups()
 
     def _add_groups(self) -> None:
         recording = self._recording
         open_groups = {
-            self._nodes[each.member.node].group for each in recording.endpoints if not each.can_close
+            self._nodes[each.member.node].group
+            for each in recording.endpoints
+            if not each.can_close or each.member.node not in self._chosen
         }
         for each in sorted(recording.endpoints, key=lambda each: self._nodes[each.member.node].group):
             own, node = each.member.node, self._nodes[each.member.node]
@@ -52,7 +62,7 @@ class Suggestion:
                 group |= {"isolated": True, "ingress": "deny", "egress": "deny", "rules": []}
             elif node.kind is not Kind.GROUP:
                 group |= {"isolated": True, "ingress": "allow"}
-            if not each.can_close:
+            if not each.can_close and own in self._chosen:
                 self._notes.append(
                     f"not closed: group {node.group}, because {own.name} was not observed, or can't have "
                     "stateful rules"
@@ -77,6 +87,30 @@ class Suggestion:
                 self._comments[name, fields["name"]].append(_seen(edge, connections))
                 if "addresses" in fields:
                     self.document.setdefault("addresses", {INTERNET.name: _public_prefixes()})
+
+    def _add_lookups(self) -> None:
+        """A rule with a domain restricts DNS, so its group has to allow its members' other names."""
+        resolved = defaultdict[str, set[str]](set)
+        for node, name in self._recording.lookups:
+            resolved[self._folded(node).group].add(name)
+        for group, fields in self.document["groups"].items():
+            if not (ruled := {rule["domain"] for rule in fields.get("rules", ()) if "domain" in rule}):
+                continue
+            allowed = self._recording.allowed_lookups.get(group, ())
+            missing = sorted(
+                name for name in resolved[group] - ruled if set(allowed).isdisjoint(domains.covering(name))
+            )
+            if lookups := [*allowed, *filter(is_host_name, missing)][: domains.MAX_LOOKUPS]:
+                fields["lookups"] = lookups
+            if refused := [name for name in missing if name not in lookups]:
+                self._notes.append(f"group {group} can't list {some('lookup', refused)}: add a wildcard")
+            for parent, count in sorted(
+                Counter(name.partition(".")[2] for name in (*ruled, *missing)).items()
+            ):
+                if count >= _MANY_SIBLINGS and "." in parent:
+                    self._notes.append(
+                        f"group {group} has {count} names below {parent}: if they change, write '*.{parent}'"
+                    )
 
     def _folded(self, node: Node) -> Node:
         return self._nodes.get(node) or Node(node.kind, node.name)
@@ -108,7 +142,32 @@ class Suggestion:
             )
 
 
+def _chosen(recording: Recording, compose: Collection[str]) -> set[Node]:
+    """Return the members of these Compose projects; all members if none is named."""
+    members = [each.member for each in recording.endpoints]
+    projects = {each.node: each.node.name.partition("/")[0] for each in members if each.is_of_compose}
+    for name in set(compose) - set(projects.values()):
+        known = ", ".join(sorted(set(projects.values()))) or "none"
+        raise Invalid(f"the recording has no Compose project {name!r}: it has {known}")
+    return {each.node for each in members if not compose or projects.get(each.node) in compose}
+
+
+def _around(recording: Recording, chosen: set[Node]) -> Recording:
+    """Return a recording with only these members, their connections and their peers."""
+    connections = [
+        each for each in recording.connections if chosen & {each.edge.source, each.edge.destination}
+    ]
+    ends = chosen.union(*((each.edge.source, each.edge.destination) for each in connections))
+    return replace(
+        recording,
+        connections=connections,
+        endpoints=[each for each in recording.endpoints if each.member.node in ends],
+    )
+
+
 def _seen(edge: Edge, connections: Sequence[Connection]) -> str:
+    if not any(each.count for each in connections):
+        return f"{edge.source.name} -> {edge.destination.name} tcp {edge.ports_text}: a site without visitors"
     text = (
         f"{edge.source.name} -> {edge.destination.name} {f'{edge.protocol} {edge.ports_text}'.strip()}: "
         f"{counted(sum(each.count for each in connections), 'connection')}, "

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.openings import OwnAddresses
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
@@ -128,6 +129,10 @@ class Stored:
         """Return the id of the service that a name resolves to in a network."""
         services = self.below(keys.service_on_network.prefix(network)).items()
         return next((id for id, names in services if name in names.decode(errors="replace").split()), None)
+
+    def own_addresses(self) -> OwnAddresses:
+        """Return the addresses of the hosts and subnets that were read."""
+        return OwnAddresses.of(self.hosts.values(), (subnet.prefix for subnet in self.subnets.values()))
 
     def name_of(self, kind: str, id: str) -> str:
         """Return the name of an owner of flows; its id if it is unknown, "" for the switch."""

@@ -35,7 +35,7 @@ from plait.intent.ports.port_spec import check_policy
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.domains import DOMAIN_RULES
+from plait.model.domains import DOMAIN_OPTIONS, DOMAIN_RULES, MAX_LOOKUPS, domain
 from plait.model.entities import Port
 from plait.model.policy import (
     GROUPS_CONTAINERS,
@@ -74,6 +74,7 @@ class Groups(NamedObjects[Group]):
         log: Logged | None = None,
         restrict_dns: bool = False,
         containers: Sequence[str] = (),
+        lookups: Sequence[str] = (),
     ) -> Group:
         """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid.
 
@@ -97,6 +98,7 @@ class Groups(NamedObjects[Group]):
                 log=log,
                 restrict_dns=restrict_dns,
                 containers=named,
+                lookups=await self._lookups(lookups),
             )
             rules = [] if isolated else [members_rule(names.new_id(group.id), group.id)]
             compares, writes = born(records_of_all((group, *rules)))
@@ -127,6 +129,7 @@ class Groups(NamedObjects[Group]):
         log: Logged | UnsetType | None = UNSET,
         restrict_dns: bool | UnsetType = UNSET,
         containers: Sequence[str] | UnsetType = UNSET,
+        lookups: Sequence[str] | UnsetType = UNSET,
     ) -> Group:
         """Change the given fields; `stateful` only while no port is in it. Raises NotFound, Taken, InUse,
         Invalid."""
@@ -142,6 +145,8 @@ class Groups(NamedObjects[Group]):
             check_group_name(name)
         if restrict_dns is True:
             await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
+        if lookups is not UNSET:
+            wanted["lookups"] = await self._lookups(lookups)
         if containers is not UNSET:
             wanted["containers"] = await self._containers(ref, containers)
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
@@ -181,6 +186,13 @@ class Groups(NamedObjects[Group]):
         group, rest = await carry_out(self.store, make, f"group {ref!r}")
         await remove_all(self.store, rest)
         return group
+
+    async def _lookups(self, texts: Sequence[str]) -> tuple[str, ...]:
+        """Return domains as a group stores them. Raises Invalid, IntentError."""
+        if lookups := tuple(sorted(set(map(domain, texts)))):
+            checks.at_most(MAX_LOOKUPS, lookups, "lookups", "a security group")
+            await refuse_older_agents(self.store, DOMAIN_OPTIONS, "allow lookups without a rule")
+        return lookups
 
     async def _containers(self, group: str, containers: Sequence[str]) -> tuple[str, ...]:
         """Return containers in canonical form. Raises Invalid, and IntentError if an agent is too old."""

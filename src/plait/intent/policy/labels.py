@@ -48,7 +48,7 @@ def other_side_text(rule: Rule, names: Mapping[str, str]) -> str:
     if rule.address_group is not None:
         return f"addresses {names[rule.address_group]}"
     if rule.domain is not None:
-        return f"domain {rule.domain}"
+        return f"domain {rule.domain}" + ("" if rule.cidr is None else f" in {rule.cidr}")
     return rule.cidr or "everybody"
 
 

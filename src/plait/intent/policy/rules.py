@@ -113,6 +113,8 @@ class Rules(InProject):
             raise Invalid(f"these are {len(rules)} rules: add at most {MAX_AT_ONCE} at once, or use a range")
         if any(each.get("domain") is not None for each in rules):
             await refuse_older_agents(self.store, domains.DOMAIN_RULES, "enforce rules with domains")
+        if any(each.get("domain") and each.get("cidr") for each in rules):
+            await refuse_older_agents(self.store, domains.DOMAIN_OPTIONS, "enforce a domain within a prefix")
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 
         async def make(failed: Failed) -> Plan[Sequence[Rule]]:

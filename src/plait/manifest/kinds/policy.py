@@ -88,7 +88,9 @@ class GroupObject(GroupFields, NamedObject):
                 yield cls.of(each, entities, isolated=each.id not in joining)
 
     def canonical(self, world: ObjectIndex) -> Self:
-        return replace(self, containers=tuple(sorted(set(self.containers))))
+        return replace(
+            self, containers=tuple(sorted(set(self.containers))), lookups=tuple(sorted(set(self.lookups)))
+        )
 
     async def create(self, intent: Intent) -> None:
         await intent.groups.create(self.name, isolated=self.isolated, **settings_of(self))

@@ -352,6 +352,7 @@ class _PolicyState:
                     yield _TrafficFact(True, "allows incoming packets that no rule matches")
                 if thing.egress is Action.DENY:
                     yield _TrafficFact(False, "denies outgoing packets that no rule matches")
+                yield from (_TrafficFact(True, f"lets its members resolve {name}") for name in thing.lookups)
                 if thing.restrict_dns:
                     yield _TrafficFact(False, "refuses DNS names that no rule allows")
                 yield from (_TrafficFact(False, f"filters container {each}") for each in thing.containers)

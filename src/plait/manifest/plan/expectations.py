@@ -4,6 +4,7 @@ Rule 1: a name means every group, container, port and service that has it, and a
 Rule 2: `reaches` holds if all packets pass between all endpoints, in one IP version. `never` holds if no
 packet passes between any of them.
 Rule 3: an unknown name is an error, because nothing would ever reach a typo.
+Rule 4: a client outside reaches a site if the site admits it, and the proxies reach the backends.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,6 +22,7 @@ from plait.model.checks import Invalid
 from plait.model.containers import container_key
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Service
+from plait.model.sites import Site
 from plait.model.topology import Span, span
 
 INTERNET = "internet"
@@ -48,16 +50,86 @@ def checked(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> 
         if not stated.from_ or not (stated.reaches or stated.never):
             raise statement.place.error("nothing is expected: write 'from', and 'reaches' or 'never'")
         claims = (
-            *(("reaches", each, _unreached) for each in stated.reaches),
-            *(("never reaches", each, _reached) for each in stated.never),
+            *(("reaches", each, _against_reaches) for each in stated.reaches),
+            *(("never reaches", each, _against_never) for each in stated.never),
         )
         for source, (verb, target, fault_of) in product(stated.from_, claims):
             try:
-                failure = fault_of(judge, *_ends(judge, parse_end(source), parse_end(target)))
+                failure = fault_of(judge, parse_end(source), parse_end(target))
             except Invalid as error:
                 raise statement.error(error) from None
             place = f"{statement.place.file}:{statement.place.line}"
             yield Expectation(place=place, text=f"{source} {verb} {target}", failure=failure)
+
+
+def warnings(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> Iterator[str]:
+    """Yield the sites by which visitors get to an endpoint that they `never` reach. `checked` comes first."""
+    for statement in statements if judge.sites else ():
+        if isinstance(statement, Statement) and isinstance(stated := statement.object, ExpectationObject):
+            for source, target in product(stated.from_, stated.never):
+                for site in _exposing(judge, parse_end(source), parse_end(target)):
+                    yield f"{statement.place}: {source} reaches {target} through the site {site.name}"
+
+
+def _exposing(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> Iterator[Site]:
+    visitors = _visitors(judge, source)
+    for site in judge.sites.values():
+        if target.name not in judge.sites and any(map(site.admits_some, visitors)):
+            proxies, backends = _behind(judge, site)
+            named = [
+                backend
+                for backend, each in product(backends, _targets(judge, target))
+                if backend.party.name == each.party.name and _has_tcp_port(each, backend.ports or ())
+            ]
+            if _reached(judge, proxies, named):
+                yield site
+
+
+def _against_reaches(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> str | None:
+    if not (site := _site(judge, target)) or not (visitors := _visitors(judge, source)):
+        return _unreached(judge, *_ends(judge, source, target))
+    if not _has_tcp_port(target, site.listens):
+        return f"a site has only the TCP ports {' and '.join(map(str, site.listens))}"
+    if not all(map(site.admits_all, visitors)):
+        return f"{site.name} admits only {', '.join(site.clients or ()) or 'devices'}"
+    return _unreached(judge, *_behind(judge, site))
+
+
+def _against_never(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> str | None:
+    """A site that admits the client counts as reached, because its backends may start at any time."""
+    if not (site := _site(judge, target)) or not (visitors := _visitors(judge, source)):
+        return _reached(judge, *_ends(judge, source, target))
+    if _has_tcp_port(target, site.listens) and any(map(site.admits_some, visitors)):
+        return f"{site.name} admits {', '.join(site.clients or ['everybody'])}"
+    return None
+
+
+def _site(judge: ProjectJudge, end: ExpectedEnd) -> Site | None:
+    """Return the site that an end names, unless something inside the project has that name."""
+    if end.kind or end.name not in judge.sites or end.name in judge.entities.names(Service).values():
+        return None
+    return None if any(_inside(judge, end)) else judge.sites[end.name]
+
+
+def _visitors(judge: ProjectJudge, source: ExpectedEnd) -> list[Span]:
+    """Return the prefixes of an end that is outside; none for any other. Raises Invalid."""
+    if all(_is_outside(each.party) for each in _targets(judge, source)):
+        if source.name == INTERNET:
+            return [Span(version, 0, 0) for version in BITS]
+        with suppress(Invalid):
+            return [span(str(checks.prefix(source.name)))]
+    return []
+
+
+def _behind(judge: ProjectJudge, site: Site) -> tuple[list[Party], list[_Target]]:
+    """Return the proxies of a site, and its backends."""
+    end = ExpectedEnd("service", site.service.name, Protocol.TCP, (site.port.number, site.port.number))
+    return judge.proxies(site), list(_backends(judge, site.service, end))
+
+
+def _has_tcp_port(end: ExpectedEnd | _Target, numbers: Sequence[int]) -> bool:
+    first, last = end.ports or (0, 0xFFFF)
+    return end.protocol in (Protocol.ANY, Protocol.TCP) and any(first <= each <= last for each in numbers)
 
 
 def _unreached(judge: ProjectJudge, sources: Sequence[Party], targets: Sequence[_Target]) -> str | None:

@@ -239,7 +239,7 @@ def clauses(
 
 def _label(rule: Rule) -> str:
     """Return the label of a rule's other side. No prefix and no id is written like a domain."""
-    return rule.cidr or rule.remote_set or rule.domain or ""
+    return rule.remote_set or " ".join(filter(None, (rule.domain, rule.cidr)))
 
 
 def matched(rule: Rule, version: int) -> Packets:
@@ -294,13 +294,18 @@ def _histories(moments: Sequence[Traffic], version: int) -> dict[_History, list[
     for labels, edge in outside.items():
         name = str((IPv4Address if version == 4 else IPv6Address)(edge)) if edge else "outside"
         found[tuple(map(TrafficEnd, labels))] = [name]
-    public = span(domains.SOME_PUBLIC_ADDRESS[version]).first
-    for domain in sorted(
-        {rule.domain for each in moments for rule in each.entities.all(Rule) if rule.domain}
-    ):
-        of_domain = (each.labels(version, public).union(domains.covering(domain)) for each in moments)
-        found[tuple(map(TrafficEnd, of_domain))] = [domain]
+    rules = (rule for each in moments for rule in each.entities.all(Rule) if version in rule.families)
+    for domain, cidr in sorted({(rule.domain, rule.cidr or "") for rule in rules if rule.domain}):
+        address = cidr.partition("/")[0] or domains.SOME_PUBLIC_ADDRESS[version]
+        found[tuple(_server(each, domain, address) for each in moments)] = [domain]
     return found
+
+
+def _server(moment: Traffic, name: str, address: str) -> TrafficEnd:
+    """Return the end outside that a name was resolved to."""
+    labels, covering = moment.labels(*span(address)[:2]), list(domains.covering(name))
+    within = (f"{domain} {prefix}" for domain in covering for prefix in labels)
+    return TrafficEnd(labels.union(within, covering if domains.is_public(address) else ()))
 
 
 def _suspects(names: Mapping[_History, list[str]]) -> Iterator[tuple[_History, _History]]:

@@ -11,6 +11,7 @@ from ipaddress import IPv4Address, IPv6Address
 from itertools import product
 from typing import Any, NamedTuple
 
+from plait import features
 from plait.diagnose.connection import ConnectionCheck
 from plait.intent.lookup.stored_view import Stored
 from plait.manifest.kinds.objects import Entities
@@ -19,7 +20,9 @@ from plait.model import checks, domains
 from plait.model.containers import ContainerIndex, by_container
 from plait.model.entities import Port
 from plait.model.external import is_unique_local
+from plait.model.openings import OwnAddresses, stand_ins
 from plait.model.policy import AddressEntry, AddressGroup, Direction, Group, Protocol, Rule
+from plait.model.sites import Site
 from plait.model.topology import Span, span
 from plait.model.verdict import ECHO_REQUEST, MAX_NUMBER, Attempt
 
@@ -77,7 +80,9 @@ def packets_of(protocol: Protocol, ports: tuple[int, int] | None, version: int) 
 class ProjectJudge:
     """Judges connections between parties. `knows_outside` False: any path to the outside may exist."""
 
-    def __init__(self, entities: Entities, *, knows_outside: bool = True) -> None:
+    def __init__(
+        self, entities: Entities, *, knows_outside: bool = True, own: OwnAddresses | None = None
+    ) -> None:
         self.entities = entities
         self.groups = {each.name: each for each in entities.own(Group) if not each.is_personal}
         self._knows_outside = knows_outside
@@ -86,7 +91,7 @@ class ProjectJudge:
         kinds: tuple[Any, ...] = (Port, Group, Rule, AddressGroup, AddressEntry)
         for kind in kinds:
             stored.of(kind).update((each.id, each) for each in entities.all(kind))
-        self._check = ConnectionCheck(stored, {})
+        self._check = ConnectionCheck(stored, {}, own)
 
     # -- parties
 
@@ -108,6 +113,19 @@ class ProjectJudge:
             if port.workload is not None:
                 found.setdefault(port.workload, []).append(port)
         return found
+
+    @cached_property
+    def sites(self) -> dict[str, Site]:
+        return {
+            site.name: site for feature in features.DIAGNOSIS for site in feature.sites(self.entities.own)
+        }
+
+    def proxies(self, site: Site) -> list[Party]:
+        """Return the senders of the connections to a site's backends."""
+        group = self.groups.get(site.group)
+        beside = (port for port in self.ports.values() if port.network == site.service.network)
+        running = self.endpoints(port for port in beside if group is not None and group.id in port.groups)
+        return running or [self.stand_in(site.group, [site.group])]
 
     @cached_property
     def _places(self) -> dict[str, list[Place]]:
@@ -151,8 +169,12 @@ class ProjectJudge:
         """Return a public server of a domain, and one for each narrower domain that a rule has."""
         ruled = (rule.domain for rule in self.entities.all(Rule) if rule.domain)
         names = dict.fromkeys((domain, *(each for each in ruled if domain in domains.covering(each))))
-        addresses = domains.SOME_PUBLIC_ADDRESS.values()
-        return [Party(name, [Place(each, domain=name) for each in addresses]) for name in names]
+        return [Party(name, [Place(each, domain=name) for each in self._answers(name)]) for name in names]
+
+    def _answers(self, name: str) -> Iterator[str]:
+        """Yield the addresses that a name may have: public ones, and one in each prefix of its rules."""
+        yield from domains.SOME_PUBLIC_ADDRESS.values()
+        yield from stand_ins(name, self.entities.all(Rule))
 
     def _edges(self, prefix: Span) -> Iterator[str]:
         """Yield the addresses of a prefix at which it or a prefix of a rule begins or ends."""
@@ -182,6 +204,13 @@ class ProjectJudge:
         for packet in self._samples(pairs, packets, version):
             found = (self._ruling(one, other, packet) for one, other in pairs)
             yield min(found, default=Ruling(True, "", _text(packet, version)))
+
+    def lookup_denial(self, source: Party, name: str) -> str:
+        """Return why an endpoint may not resolve a name. Its ports with egress decide, as in the resolver."""
+        leaving = [place for place in source.places if place.end and place.end.ways_out] or source.places
+        return max(
+            (self._check.lookup_denial(place.port, name) for place in leaving if place.port), default=""
+        )
 
     def _samples(self, pairs: Sequence[tuple[Place, Place]], packets: Packets, version: int) -> list[int]:
         first, end = packets

@@ -112,6 +112,9 @@ class _HigherRules:
 
     def _sides(self, rule: RuleObject, version: int) -> Sequence[_Side]:
         """Return the other side of a rule, and then those that contain it."""
+        if rule.domain and rule.cidr:
+            around = enclosing(span(rule.cidr), sorted(self._lengths, reverse=True))
+            return [*(("domain", f"{each} {rule.cidr}") for each in domains.covering(rule.domain)), *around]
         if rule.domain:
             return [*(("domain", each) for each in domains.covering(rule.domain)), Span(version, 0, 0)]
         if rule.group or rule.addresses:

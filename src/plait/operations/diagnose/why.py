@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 
+from plait import features
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.operations.diagnose.why_text import (
@@ -85,18 +86,14 @@ async def why(
 ) -> Result[WhyAnswer]:
     """Would a connection pass, and which rule decides?
 
-    FROM is a port, a container, or PROJECT/SERVICE of Compose. TO may also be a service, an address, or a
-    DNS name as FROM's endpoint would resolve it.
+    FROM is a port, a container, PROJECT/SERVICE of Compose, or 'internet'. TO may also be a service, an
+    address, a site, or a DNS name as FROM's endpoint would resolve it.
     The answer comes from the store: security groups and their rules, routers, services, NAT and published
     ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
     host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
     named. "May pass" depends on external routers, which Plait can't see. Exit code 0: it passes, and so does
     its reply. 1: it does not.
     """
-    from plait.diagnose.why import why as ask
-    from plait.diagnose.why import why_from_outside
-    from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
-
     if client is None and target is None:
         raise click.UsageError("Missing argument 'TO'.")
     to = source if target is None else target
@@ -110,12 +107,38 @@ async def why(
             raise click.UsageError(f"{to} has a port already: leave out --port {number}")
         to, number = parts[0], _number(parts[1])
     question = _question(number, **asked)
-    if client is not None:
-        answer = await why_from_outside(context.store, client, to, question, project=context.project)
-    else:
-        knowledge = await knowledge_of_agent(context, to)
-        answer = await ask(context.store, context.project, source, to, question, knowledge=knowledge)
+    if client is None and source == "internet" and not await _has_port(context, source):
+        from plait.model.domains import SOME_PUBLIC_ADDRESS
+
+        client = asked["from_address"] or SOME_PUBLIC_ADDRESS[6 if ":" in to else 4]
+    answer = await _verdict(context, to, question, source=source, client=client)
     return Result(_as_json(answer), _lines(answer), code=PASSES if answer.passes else DOES_NOT_PASS)
+
+
+async def _has_port(context: Context, name: str) -> bool:
+    from plait.intent.errors import NotFound
+    from plait.intent.lookup.containers import PortLookup
+
+    try:
+        return bool(await PortLookup(context.store, context.project).ports(name))
+    except NotFound:
+        return False
+
+
+async def _verdict(
+    context: Context, to: str, question: "Question", *, source: str, client: str | None
+) -> "WhyVerdict":
+    from plait.diagnose.why import why as ask
+    from plait.diagnose.why import why_from_outside
+    from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
+
+    store, project = context.store, context.project
+    for feature in features.DIAGNOSIS if context.agent_view is None else ():
+        if answer := await feature.why_name(store, project, to, question, source=source, client=client):
+            return answer
+    if client is not None:
+        return await why_from_outside(store, client, to, question, project=project)
+    return await ask(store, project, source, to, question, knowledge=await knowledge_of_agent(context, to))
 
 
 def _number(text: str) -> int:

@@ -125,7 +125,8 @@ async def add(
 
     Without --cidr, --group, --addresses or --domain, the rule matches any remote address. Several ports,
     protocols or domains create one rule each, named NAME, NAME:2 and so on. With --domain, the group's ports
-    resolve only Plait's names and the domains of their rules.
+    resolve only Plait's names and the domains of their rules. A domain opens public addresses, or with
+    --cidr those in that prefix.
     """
     shared = RuleSettings(
         action=Action.DENY if is_allowed is False else Action.ALLOW,

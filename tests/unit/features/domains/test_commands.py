@@ -39,7 +39,7 @@ def test_each_domain_gets_a_rule_whose_ports_are_tcp_by_default(plait) -> None:
     [
         (["--domain", "a.example"], "make it an egress rule"),
         (["--egress", "--deny", "--domain", "a.example"], "can't be denied"),
-        (["--egress", "--domain", "a.example", "--cidr", "10.0.0.0/8"], "only one remote side"),
+        (["--egress", "--domain", "a.example", "--group", "web"], "only one remote side"),
         (["--egress", "--domain", ""], "is not a DNS name"),
         (["--egress", "--domain", "a.example,https://b.example"], "write b.example alone"),
     ],
@@ -80,6 +80,23 @@ def test_why_judges_an_outside_name_by_its_query_and_by_its_connection(plait) ->
     assert not other_port["there"]["out"]["allowed"]
     assert "no rule allows the name evil.example" in refused["reason"]
     assert "--egress --protocol tcp --port 443 --domain evil.example" in refused["way_out"]
+
+
+def test_lookups_and_prefixes_outlast_an_export_and_need_newer_agents(plait, refused, tmp_path: Path) -> None:
+    rule = "rule", "add", "web", "--egress", "--domain", "registry.corp"
+    assert "to domain registry.corp in 10.9.0.0/24" in plait.ok(*rule, "--cidr", "10.9.0.0/24").err
+    plait.ok("group", "set", "web", "--lookup", "_DB._tcp.example.com")
+    (file := tmp_path / "net.yaml").write_text(exported := plait.ok("export").out)
+    plait.ok("group", "delete", "web")
+    plait.ok("apply", "-f", str(file))
+    assert plait.ok("export").out == exported
+    assert plait.ok("group", "show", "web", "-o", "json").json["lookups"] == ["_db._tcp.example.com"]
+    refused("group", "set", "web", "--lookup", "a b", says="is not a DNS name")
+    plait.put(
+        Put(keys.host("old"), encode(LiveHost(name="old", vtep="192.0.2.1", abilities=("domain rules",))))
+    )
+    refused(*rule, "--cidr", "10.8.0.0/24", says="the agent of 1 host (old)")
+    refused("group", "set", "web", "--lookup", "b.example", says="the agent of 1 host (old)")
 
 
 def test_domains_are_refused_while_an_older_agent_runs(plait, refused, tmp_path: Path) -> None:

@@ -47,7 +47,7 @@ class Agent:
         gate = SimpleNamespace(opened=lambda: asyncio.sleep(0))
         engine = SimpleNamespace(faults=Faults("h1"), components=Components(), gate=gate)
         engine.faults.on_change = self._report
-        self.calls = ProxyCalls(SimpleNamespace(config=config, engine=engine))
+        self.calls = ProxyCalls(SimpleNamespace(config=config, engine=engine, appear_again=lambda: None))
         self.calls._proxy = proxy
 
     async def ask(self, what: str, **request: str) -> None:

@@ -67,6 +67,45 @@ async def test_a_replay_names_the_connections_that_rules_cut(port: int, cut: lis
     assert [each["destination"] for each in replay([SHOP], plan.before, plan.after())[0]] == cut
 
 
+async def test_a_lookup_without_a_connection_is_allowed_and_replayed() -> None:
+    whole = msgspec.structs.replace(SHOP, lookups=[(WEB, name := "_db._tcp.example.com")])
+    for rules, cut in ((RULES, [name]), ("\n".join(Suggestion(whole).lines()), [])):
+        plan = await Applier(await project(), read([("rules.yaml", rules)], "default")).plan()
+        assert [each["destination"] for each in replay([whole], plan.before, plan.after())[0]] == cut
+
+
+def test_only_the_chosen_compose_project_is_closed() -> None:
+    peer, idle = (Node(Kind.CONTAINER, name) for name in ("blog/web", "wiki/web"))
+    whole = recording(seen(peer, DB, 5432))
+    whole.endpoints += (Endpoint(Member(node=node), "net") for node in (peer, idle))
+    groups = Suggestion(whole, ["shop"]).document["groups"]
+    assert (groups["shop-db"]["ingress"], groups["blog-web"]["ingress"]) == ("deny", "allow")
+    assert "wiki-web" not in groups
+    with pytest.raises(Invalid, match="no Compose project 'shp': it has blog, shop, wiki"):
+        Suggestion(whole, ["shp"])
+
+
+SITES = """
+networks: {net: {subnets: [10.0.0.0/24]}}
+groups: {app: {isolated: true, rules: [{protocol: tcp, port: %d, group: plait-proxy}]}, plait-proxy: {}}
+ports: {app-1: {network: net, groups: [app]}}
+services: {web: {network: net, ports: ["80:8080"], backends: [app-1]}}
+http: {shop.example.com: web, shop.example.com/admin: {service: web, allow: [192.0.2.0/24]}}
+expect:
+  - {from: internet, reaches: ["shop.example.com:443", "shop.example.com:22", "shop.example.com/admin:443"]}
+  - {from: 192.0.2.7, never: shop.example.com/admin}
+  - {from: 198.51.100.7, never: [shop.example.com/admin, app, "app:22"]}
+"""
+
+
+@pytest.mark.parametrize("port", [8080, 80])
+async def test_expectations_follow_visitors_through_the_proxy(port: int) -> None:
+    report, is_open = await validate(read([("net.yaml", SITES % port)], "default"), "default"), port == 8080
+    assert [not each["failure"] for each in report["expectations"]] == [is_open] + [False] * 3 + [True] * 3
+    warnings = [text.rpartition(": ")[2] for text in report["warnings"] if "through" in text]
+    assert warnings == ["198.51.100.7 reaches app through the site shop.example.com"] * is_open
+
+
 async def filtered_container() -> Intent:
     intent = await project(NET)
     await intent.ports.create(

@@ -53,7 +53,7 @@ class OpenResult(msgspec.Struct, frozen=True, tag="opened"):
 
 
 class ResolvedName(msgspec.Struct, frozen=True, tag="resolved"):
-    """A port (an id) has resolved a name outside of Plait."""
+    """A port (an id) has resolved a name outside of Plait. An answer such as SRV has no `addresses`."""
 
     port: str
     name: str
@@ -121,6 +121,8 @@ class OutsideAnswers:
         self._client_at = client_at
         self._kept: dict[int, tuple[str, OrderedDict[tuple[Labels, int], _Answer]]] = {}
         """By port number: the port's id, and its last answers by question, the oldest first."""
+        self._other_names: dict[int, OrderedDict[Labels, float]] = {}
+        """By port number: the last names that exist, and whose answers had no address, with their times."""
         self._requests: dict[int, _Request] = {}
         self._held = Counter[int]()
         self._numbers = count(1)
@@ -155,6 +157,7 @@ class OutsideAnswers:
             client = self._client_at(ofport)
             if client is None or ofport not in self._kept or self._kept[ofport][0] != client.port:
                 self._kept.pop(ofport, None)
+                self._other_names.pop(ofport, None)
             elif client.restriction is not None:
                 self._to_open[ofport] = None
 
@@ -177,6 +180,7 @@ class OutsideAnswers:
         """Return an upstream server's answer if the client may have it now; else a later `Reply` has it."""
         client = self._client_at(ofport)
         if client is None or not _has_addresses(query, data):
+            self._keep_name(ofport, query, data, now)
             return data
         answer = _Answer(query.labels, data, now, is_trusted=True)
         before = self._keep(ofport, client, query, answer)
@@ -204,6 +208,8 @@ class OutsideAnswers:
         """Keep an answer of a client's own server for observers."""
         if (client := self._client_at(ofport)) is not None and _has_addresses(query, data):
             self._keep(ofport, client, query, _Answer(query.labels, data, now, is_trusted=False))
+        else:
+            self._keep_name(ofport, query, data, now)
 
     def refuse(self, port: str, restriction: Restriction, query: Query, *, by_tcp: bool) -> bytes:
         """Return the answer for a name that no rule allows.
@@ -228,9 +234,22 @@ class OutsideAnswers:
         self._report(client.port, answer)
         return before
 
+    def _keep_name(self, ofport: int, query: Query, data: bytes, now: float) -> None:
+        """Keep a name for observers, unless a refusal would be as good as its answer."""
+        if (client := self._client_at(ofport)) is None or data[3] & 0xF != Code.NOERROR:
+            return
+        self._kept.setdefault(ofport, (client.port, OrderedDict()))
+        names = self._other_names.setdefault(ofport, OrderedDict())
+        names[query.labels] = now
+        names.move_to_end(query.labels)
+        if len(names) > MAX_KEPT_OF_CLIENT:
+            names.popitem(last=False)
+        if self._is_watched:
+            self._messages.append(ResolvedName(client.port, text_of(query.labels), ()))
+
     def _report(self, port: str, answer: _Answer) -> None:
-        if self._is_watched and (addresses := answer.read().addresses):
-            self._messages.append(ResolvedName(port, text_of(answer.labels), addresses))
+        if self._is_watched:
+            self._messages.append(ResolvedName(port, text_of(answer.labels), answer.read().addresses))
 
     def _request(
         self, port: str, answer: _Answer, restriction: Restriction, now: float, held: _Held | None = None
@@ -260,8 +279,14 @@ class OutsideAnswers:
         if self._to_open:
             self._open_kept(self._to_open.popitem()[0], now)
         if self._to_report:
-            for port, answer in self._recent(self._to_report.popitem()[0], now):
-                self._report(port, answer)
+            self._report_kept(self._to_report.popitem()[0], now)
+
+    def _report_kept(self, ofport: int, now: float) -> None:
+        for port, answer in self._recent(ofport, now):
+            self._report(port, answer)
+        for labels, at in self._other_names.get(ofport, OrderedDict()).items():
+            if self._is_watched and now - at < KEPT_S:
+                self._messages.append(ResolvedName(self._kept[ofport][0], text_of(labels), ()))
 
     def next_deadline(self) -> float:
         if self._to_open or self._to_report:
