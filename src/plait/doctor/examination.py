@@ -44,13 +44,14 @@ CHECK_S = 120.0
 
 
 class FindingRow(TypedDict):
-    """A problem and its remedy. `fixable`: `--fix` carries that out."""
+    """A problem and its remedy. `fixable`: `--fix` carries that out. `code`: as in `plait status`."""
 
     check: str
     severity: Severity
     problem: str
     remedy: str
     fixable: bool
+    code: str
 
 
 class CheckRow(TypedDict):
@@ -173,6 +174,7 @@ def _row(check: str, finding: Finding) -> FindingRow:
         "problem": finding.problem,
         "remedy": finding.remedy,
         "fixable": finding.fix is not None,
+        "code": finding.code,
     }
 
 

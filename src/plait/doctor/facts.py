@@ -22,6 +22,7 @@ from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import LiveHost, Network, Subnet
+from plait.model.fault_kinds import SELF_CHECK
 from plait.model.faults import split_message
 from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
@@ -57,6 +58,7 @@ class Finding:
     remedy: str
     fix: Fix | None = None
     is_advice: bool = False
+    code: str = SELF_CHECK.code
 
 
 Results = AsyncIterator[Finding | str]

@@ -104,7 +104,8 @@ def test_dead_backends_show_in_status_doctor_api_and_metrics(world, tmp_path, mo
     for name in ("STATE_DIR", "SOCKET", "OVS_RUNDIR"):
         monkeypatch.setenv(f"PLAIT_{name}", str(tmp_path / name))
     monkeypatch.setenv("PLAIT_UNDERLAY_ADDRESS", "192.0.2.1")
-    assert [each["problem"] for each in world("doctor", "status", "-o", "json").json["findings"]] == [line]
+    (finding,) = world("doctor", "status", "-o", "json").json["findings"]
+    assert (finding["problem"], finding["code"]) == (line, "service-dead")
     assert 'plait_cluster_problems{severity="error"} 1' in text(in_store(world, cluster_samples))
     of_api = in_store(world, lambda store: SharedVerdict(store).at(1, None))
     assert of_api.problems == world("status", "-o", "json").json["problems"]

@@ -14,7 +14,7 @@ from plait.diagnose.status import HostOverview
 from plait.doctor.facts import Facts, Finding, Results, error, error_of, warning
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
-from plait.model import components
+from plait.model import components, fault_kinds
 from plait.model.entities import Problem
 
 _LOG = "journalctl -u plait-agent"
@@ -79,23 +79,27 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
     name, state = host.state.host.name, host.state
     if host.held is not None:
         remedy = f"correct option store, restore a newer backup, or 'plait store accept {name}'"
-        yield error(f"{name} does not follow this store: {host.held.reason}", remedy)
+        problem = f"{name} does not follow this store: {host.held.reason}"
+        yield Finding("error", problem, remedy, code=host.own_problems[0].code)
     elif state.lost_by or (state.health is None and state.agentless is not None):
         yield _finding(host.own_problems[0])
     elif state.health is None and not is_here:
         problem = f"the agent of {name} does not run{since_text(state.silent_since)}"
-        yield error(problem, f"start it and run plait doctor there, or 'plait host delete {name}'")
+        remedy = f"start it and run plait doctor there, or 'plait host delete {name}'"
+        yield Finding("error", problem, remedy, code=host.own_problems[0].code)
     elif state.health is not None and not is_here:
         for each in _components(dict(state.health.components)):
-            yield error(f"{name}: {each.problem}", f"on {name}: {each.remedy}")
+            yield Finding("error", f"{name}: {each.problem}", f"on {name}: {each.remedy}", code=each.code)
     listing = f"'plait port list --all-projects --host {name}' has the reasons"
     counts = Counter(each.state for each in host.faulty)
     if counts["error"]:
         remedy = f"create the missing devices, or delete the ports; {listing}"
-        yield error(f"{name} has {counted(counts['error'], 'port')} in error", remedy)
+        problem = f"{name} has {counted(counts['error'], 'port')} in error"
+        yield Finding("error", problem, remedy, code=fault_kinds.PORT_ERROR.code)
     if counts["down"]:
         remedy = f"start the endpoints, or delete the ports; {listing}"
-        yield warning(f"{name} has {counted(counts['down'], 'port')} down", remedy)
+        problem = f"{name} has {counted(counts['down'], 'port')} down"
+        yield Finding("warning", problem, remedy, code=fault_kinds.PORT_DOWN.code)
 
 
 def _components(states: Mapping[str, str], but: Collection[str] = ()) -> Iterator[Finding]:
@@ -105,12 +109,13 @@ def _components(states: Mapping[str, str], but: Collection[str] = ()) -> Iterato
     for name, state in (causes or unwell).items():
         if name not in but:
             fault = components.fault_of(name, state)
-            yield error(fault.text.removesuffix(f": {fault.remedy}"), fault.remedy)
+            problem = fault.text.removesuffix(f": {fault.remedy}")
+            yield Finding("error", problem, fault.remedy, code=fault.kind.code)
 
 
 def _finding(problem: Problem) -> Finding:
     line = line_of(problem).removesuffix(f": {problem.remedy}")
-    return (warning if problem.is_warning else error)(line, problem.remedy)
+    return Finding("warning" if problem.is_warning else "error", line, problem.remedy, code=problem.code)
 
 
 async def status(facts: Facts) -> Results:
