@@ -209,7 +209,8 @@ removals:
 # Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30).
 uplink:
 	@scripts/setup
-	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) \
+	@[ -d .venv/testcontainers ] || .venv/bin/python -m pip install -q --target .venv/testcontainers testcontainers
+	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) TESTCONTAINERS_PATH=$(CURDIR)/.venv/testcontainers \
 		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
 		$(PYTEST) --slow -n 0 tests/lab/host_uplink $(PYTEST_ARGS)
 

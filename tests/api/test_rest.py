@@ -58,6 +58,8 @@ def test_only_admins_switch_the_host_uplink(served, member):
     admin = served.client("admin")
     assert member("PUT", "/host-uplink", {}).status_code == 403
     assert admin.ok("PUT", "/host-uplink", {})["enabled"]
+    assert member("PATCH", "/host-uplink/networks", {"routed": False}).status_code == 403
+    assert not admin.ok("PATCH", "/host-uplink/networks", {"routed": False})["routed_by_default"]
     assert member("DELETE", "/host-uplink").status_code == 403
     assert member.ok("GET", "host-uplink")["enabled"]
     assert not admin.ok("DELETE", "/host-uplink")["enabled"]

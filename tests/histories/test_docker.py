@@ -40,6 +40,8 @@ class Uplink:
 
     async def in_force(self, *published): ...
 
+    async def routed(self, network): ...
+
 
 class Agent:
     """The real frontend. It is killed by taking its disk, links and store away, so it can't clean up."""

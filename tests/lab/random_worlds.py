@@ -103,6 +103,8 @@ def stage(
     with ExitStack() as stack:
         for name, prefixes in PREFIXES.items():
             made = lab.network(f"world-{name}", *prefixes)
+            if name == "a" and is_host_uplink(external):
+                lab.frontend.run(lambda intent, id=made.id: intent.networks.set(id, is_host_routed=True))
             stack.callback(
                 lab.frontend.run, lambda intent, id=made.id: intent.networks.delete(id, cascade=True)
             )

@@ -91,7 +91,7 @@ def counting(lab: Lab) -> Iterator[Counter]:
     host, counts = lab.host("h1"), Counter()
     _wait_in_step(lab)
     transactions, devices, flows = _transactions(lab), _devices(host), host.ask("status")["sent"]
-    with _traced(host) as trace:
+    with traced(host) as trace:
         yield counts
         _wait_in_step(lab)
     calls = trace.read_text().splitlines()
@@ -102,14 +102,14 @@ def counting(lab: Lab) -> Iterator[Counter]:
 
 
 @contextmanager
-def _traced(host: LabHost) -> Iterator[Path]:
+def traced(host: LabHost, calls: str = "sendto,sendmsg") -> Iterator[Path]:
     trace = host.directory / f"sent-{next(_numbers)}"
     command = [
         "strace",
         "-f",
         "-yy",
         "-s64",
-        "-etrace=sendto,sendmsg",
+        f"-etrace={calls}",
         f"-o{trace}",
         f"-p{host.agent.id.pid}",
     ]

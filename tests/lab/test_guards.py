@@ -8,7 +8,7 @@ from socket import SOCK_DGRAM
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.test_shares import dropped
+from tests.lab.test_shares import dropped, warnings
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
@@ -157,6 +157,24 @@ def test_running_flows_lose_nothing_when_the_agent_restarts(own_lab: Lab) -> Non
         talk()
     for each in flows:
         each.close()
+
+
+@pytest.mark.slow
+def test_new_flows_are_free_until_a_second_project_comes_and_status_names_drops(own_lab: Lab) -> None:
+    own_lab.host("h1").kill_agent()
+    start_agent(own_lab)
+    noisy, peer = ends(own_lab, "noisy", "peer")
+    wait_until(lambda: "guard" in programs_at(noisy), "the device has the guard")
+    burst = openings((noisy.mac, noisy.v4), (peer.mac, peer.v4)) * 600
+    with Wire(noisy.namespace) as wire:
+        wire.send(*burst)
+    assert dropped(noisy, FIRST) == 0
+    with own_lab.frontend.in_project("other"):
+        own_lab.network("net", "10.1.0.0/24")
+        ends(own_lab, "stranger")
+    flood(noisy, peer, frames=burst)
+    said = f"{FIRST} has dropped frames of 1 port (noisy)"
+    wait_until(lambda: said in warnings(own_lab), "the status names the port", timeout_s=60)
 
 
 @pytest.mark.slow

@@ -57,7 +57,13 @@ def dropped(end: Endpoint, reason: str) -> int:
     return int(end.host.ask("drop_counters", port=end.record.port)["dropped"].get(reason, 0))
 
 
+def warnings(lab: Lab) -> str:
+    (host,) = lab.frontend.run(lambda intent: intent.hosts.list())
+    return "; ".join(each.text for each in host.health.problems) if host.health else ""
+
+
 def test_a_port_with_too_many_connections_opens_no_more_until_they_have_ended(
+    lab: Lab,
     ends: tuple[Endpoint, Endpoint, Endpoint],
 ) -> None:
     noisy, calm, server = ends
@@ -85,6 +91,7 @@ def test_a_port_with_too_many_connections_opens_no_more_until_they_have_ended(
             running.send(b"after")
             assert running.recv(64) == b"server after"
         assert not restraints(calm)
+        wait_until(lambda: "throttles 1 port (noisy)" in warnings(lab), "the status names the port")
         assert "plait_ports_restrained 1" in noisy.host.ask("metrics")
         noisy.host.switch.appctl("dpctl/flush-conntrack")
         wait_until(lambda: "connections" not in restraints(noisy), "the port is open again")

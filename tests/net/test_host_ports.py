@@ -11,12 +11,14 @@ from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.net.host_uplink import docker_dns, relay
+from plait.net.host_uplink.ruleset import Target
 from plait.net.process_id import ProcessId
 
 
 def at(number: int, publication: str = "p1", protocol: Protocol = Protocol.TCP) -> HostPort:
     listener = Listener(protocol, "127.0.0.1", number)
-    return HostPort(publication, listener, relay.Port(*listener, "127.0.0.1", 9, "127.0.0.1", ""), True)
+    target = "127.0.0.1", 9, "127.0.0.1"
+    return HostPort(publication, listener, relay.Port(*listener, *target, ""), Target(*target), True)
 
 
 @pytest.fixture

@@ -64,6 +64,10 @@ COMMANDS = (
     "router create edge --project tenant",
     "router interface add edge --network web --project tenant",
     "router set-gateway edge default/outside --project tenant",
+    "network create apps --subnet 10.77.0.0/24 --project tenant",
+    "port create app --network apps --host h1 --project tenant",
+    "host-uplink enable apps --project tenant",
+    "host-uplink set apps --routed --metadata --project tenant",
 )
 
 
@@ -117,7 +121,7 @@ class World:
 async def _start_hosts(store: Store) -> None:
     """Write the records of running agents."""
     for number, name in enumerate(HOSTS, 1):
-        abilities = (CHAINS, MIRRORS, ROUTES_MULTICAST, host_uplink.ABILITY)
+        abilities = (CHAINS, MIRRORS, ROUTES_MULTICAST, host_uplink.ABILITY, host_uplink.ROUTES)
         live = LiveHost(
             name=name,
             vtep=f"192.0.2.{number}",

@@ -108,6 +108,7 @@ _CORE = (
     Resource("GET", P + "/host-uplink", host_uplink["show"]),
     Resource("PUT", "/host-uplink", host_uplink["enable"]),
     Resource("PATCH", "/host-uplink", host_uplink["reserve"]),
+    Resource("PATCH", "/host-uplink/networks", host_uplink["set"]),
     Resource("DELETE", "/host-uplink", host_uplink["disable"]),
     Resource("GET", "/controllers", controllers),
     Resource("GET", "/status", status),

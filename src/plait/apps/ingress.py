@@ -37,9 +37,15 @@ class IngressTarget(NamedTuple):
 
 def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> IngressTarget | None:
     """The ingress to an address of an endpoint, if it is here and a router connects it to `external`."""
+    return behind(lens, endpoint, address, gateway_of(lens, endpoint.network, address, external))
+
+
+def behind(
+    lens: Lens, endpoint: ResolvedEndpoint, address: str, gateway: RouterInterface | None
+) -> IngressTarget | None:
+    """The same by a given gateway."""
     ofport = endpoint.ofport
     network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
-    gateway = gateway_of(lens, endpoint.network, address, external)
     if ofport is None or ofport > LAST_PORT or network is None or filter is None or gateway is None:
         return None
     if filter != UNFILTERED:

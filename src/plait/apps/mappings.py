@@ -22,6 +22,7 @@ import msgspec
 
 from plait.apps.address_backends import holder_of
 from plait.apps.balance import is_living, unchecked_of
+from plait.apps.host_routes import routed_addresses
 from plait.apps.ingress import gateways_on
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
@@ -194,6 +195,11 @@ def _port(lens: Lens, id: str) -> Iterator[Mapping]:
             shared = _all(zone, original=OneWay(src=alias))
             own = _all(nat_zone(ofport), reply=OneWay(dst=alias))
             yield Mapping(f"{id} to {external} as {alias}", (*own, *shared))
+    # A connection that began without SNAT would never get it.
+    for address, _, _ in routed_addresses(lens, endpoint) if (endpoint := lens.endpoint(id)) else ():
+        sent = _all(nat_zone(ofport), original=OneWay(src=address), reply=OneWay(dst=address))
+        received = _all(nat_zone(ofport), original=OneWay(dst=address))
+        yield Mapping(f"{id} to its host as {address}", (*sent, *received))
 
 
 def _all(zone: int, *, original: OneWay = _ANY, reply: OneWay = _ANY) -> tuple[FlushConnections, ...]:

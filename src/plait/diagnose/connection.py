@@ -16,7 +16,14 @@ from itertools import product
 import msgspec
 
 from plait import features
-from plait.diagnose.to_outside import Leaving, comes_back_in, is_of_own_host, leave, leave_directly
+from plait.diagnose.to_outside import (
+    Leaving,
+    comes_back_in,
+    is_of_own_host,
+    leave,
+    leave_directly,
+    router_to_host,
+)
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port
 from plait.model.openings import OwnAddresses
@@ -247,6 +254,8 @@ class ConnectionCheck:
         )
         if hop.reason:
             return hop, PacketPath(reason=self._disabled_router(sender) or hop.reason)
+        if (router := router_to_host(self._stored, sender, target)) is not None:
+            return hop, PacketPath(router=router, is_outside=True)
         if hop.is_port:
             return hop, PacketPath(hops=((sender.network, hop.machine),))
         if hop.machine and is_neighbour:

@@ -19,6 +19,7 @@ from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
+from plait.model.host_address import METADATA_V4
 from plait.model.host_uplink import (
     ABILITY,
     is_closed,
@@ -32,6 +33,7 @@ from plait.model.topology import Route, Topology, span
 from plait.model.verdict import Attempt
 from plait.model.view.packet_path import external_routes, inward_routes, longest_route, no_router_on
 from plait.model.view.records import PeerStates
+from plait.model.view.routed_subnets import is_routed_by
 from plait.model.view.router_peers import first_living, gateway_hosts
 
 _ROUTED = "its own address, which is routed outside"
@@ -73,7 +75,11 @@ def leave(
     if is_host_uplink(external):
         if reason := _not_served(stored, router, sender, source):
             return replace(leaving, reason=reason)
-        return _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
+        leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
+        if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
+            return leaving
+        note = f"{target} is host {sender.host!r} itself, whose firewall decides from there on"
+        return replace(leaving, source=source, whose="its own address", note=note)
     floating = _floating(stored, sender, source, external)
     if floating is not None:
         way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
@@ -113,6 +119,22 @@ def leave(
         floating=floating,
         reason=reason or no_uplink(stored, external, host) or missing,
     )
+
+
+def router_to_host(stored: Stored, sender: Port, target: str) -> Router | None:
+    """Return the router that gives the host a packet for the gateway, or for the cloud's metadata service."""
+    network, host = stored.networks.get(sender.network), stored.hosts.get(sender.host or "")
+    if network is None or not (network.is_host_routed or network.reaches_metadata):
+        return None
+    for each in (each for each in stored.interfaces if each.network == network.id):
+        router = stored.routers.get(each.router)
+        external = stored.networks.get(router.gateway.network) if router and router.gateway else None
+        if router is None or not router.enabled or external is None or not is_host_uplink(external):
+            continue
+        is_gateway = target == each.address and is_routed_by(host, network, each.subnet)
+        if is_gateway or (target == METADATA_V4 and network.reaches_metadata):
+            return router
+    return None
 
 
 def leave_directly(stored: Stored, sender: Port, source: str, next_hop: str) -> Leaving:

@@ -22,6 +22,7 @@ from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError
 from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
+from plait.model.docker import unfiltered_note
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.flooding import is_switch_port
@@ -391,7 +392,10 @@ def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
 
 
 def _with_replaced(answer: WhyVerdict) -> WhyVerdict:
-    """Add a note if the connection is forwarded to an address that the endpoint does not have."""
+    """Add a note if the connection is forwarded to an address that the endpoint does not have.
+
+    Add one, too, for each end that has a path which Plait does not judge.
+    """
     stored = answer.stored
     subnets = {id: subnet.name for id, subnet in stored.subnets.items()}
     notes = [
@@ -399,6 +403,9 @@ def _with_replaced(answer: WhyVerdict) -> WhyVerdict:
         for port, address in _reached(answer)
         if address in stored.replaced_at(port)
     ]
+    notes += (
+        unfiltered_note(each) for each in (answer.source, answer.target) if each and each.foreign_networks
+    )
     return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
 
 

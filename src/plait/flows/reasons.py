@@ -24,6 +24,7 @@ _OF_TABLE: dict[int, str] = {
     Table.EGRESS_RULES: "the sender's security groups do not allow it, or it belongs to no connection",
     Table.INGRESS_RULES: "the receiver's security groups do not allow it, or it belongs to no connection",
     Table.ROUTE: "link-local, multicast and local addresses are not routed",
+    Table.OUTSIDE: "the address is in another network of this host, and no router joins the two",
     Table.LOCAL: "a router answers echo requests, and no other ICMP",
     Table.TRANSPORT: "it came from another host, and never leaves for one",
     Table.ENCAPSULATE: "it is larger than the network's MTU",

@@ -301,6 +301,8 @@ class Attachments(Part):
         status = await (self._in_force(port) if is_owned else self._site.ports.decided(port))
         if status.state is not PortState.UP:
             raise NotUp(f"port {port.name!r} can't be used", status.reason)
+        if self._site.host_uplink is not None and network is not None and network.is_host_routed:
+            await self._site.host_uplink.routed(network.id)
         return attached
 
     async def _in_force(self, port: Port) -> PortStatus:

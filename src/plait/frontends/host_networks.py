@@ -28,6 +28,7 @@ from plait.intent import PortSpec
 from plait.intent.errors import Taken
 from plait.model.addresses import HOST_MACS, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.host_uplink import DEVICE
 from plait.model.view.records import Key
 from plait.net import links
 from plait.net.links import LinkUnusable
@@ -139,7 +140,8 @@ def interface_of(network: str) -> str:
 
 def _refuse_overlaps(prefixes: Iterable[str], interface: str) -> None:
     """Raises LinkUnusable where the host would lose what it reaches by another interface."""
-    others = [each for each in links.reached() if each.device != interface]
+    # The host uplink gives up a subnet that another device reaches.
+    others = [each for each in links.reached() if each.device not in (interface, DEVICE)]
     for own, other in product(map(ip_network, prefixes), others):
         prefix = ip_network(other.prefix)
         if own.version == prefix.version and own.overlaps(prefix):

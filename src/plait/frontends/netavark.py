@@ -86,7 +86,11 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
             raise Invalid(f"the options {_MTU} and {options.MTU} differ: give only one")
         if asked.pop(_PUBLISH, "yes") not in ("yes", "no"):
             raise Invalid(f"option {_PUBLISH}={(self.options or {})[_PUBLISH]}: choose yes or no")
-        return options.read(asked)
+        if (requested := options.read(asked)).has_docker_gateway:
+            raise Invalid(
+                "option plait.gateway=docker is for Docker: leave it out, podman shows ports anyway"
+            )
+        return requested
 
     @property
     def publishes(self) -> bool:
@@ -283,7 +287,9 @@ class Netavark(Part):
         served = asked if asked.service or asked.published or asked.of_features else labelled
         domains = asked.domains | labelled.domains
         workload = labelled.workload or labels.workload_of({}, container.container_name)
-        settings = msgspec.structs.replace(served, groups=groups, domains=domains, workload=workload)
+        settings = msgspec.structs.replace(
+            served, groups=groups, domains=domains, workload=workload, routes=asked.routes + labelled.routes
+        )
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns
         gateways = {":" in each: each for each in attached.config.gateways}

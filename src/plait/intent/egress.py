@@ -13,12 +13,12 @@ from plait.intent.lookup import names
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model import host_uplink
-from plait.model.entities import Network
+from plait.model.entities import Network, Port
 from plait.model.external import Publication
 from plait.model.routers import Router, RouterInterface
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.reads import read_below, read_objects
+from plait.store.reads import decode_all, read_below, read_objects
 
 
 def own_router(network: Network) -> str:
@@ -103,6 +103,17 @@ async def disable_host_uplink(store: Store) -> None:
             if router.name == own_router(network):
                 await disconnect(intent, network, router)
     await Intent(store, project=uplink.project).networks.delete(uplink.id, cascade=True)
+
+
+async def route_engines_networks(store: Store, uplink: Network, *, is_host_routed: bool) -> None:
+    """Set `is_host_routed` of the networks of Docker and podman in all projects, and of future ones."""
+    await Intent(store, project=uplink.project).networks.set(uplink.id, is_host_routed=is_host_routed)
+    items = (await store.snapshot(keys.NETWORKS)).items
+    for each in decode_all(Network, {key: item for key, item in items.items() if key.endswith("/info")}):
+        ports = await read_below(store, Port, keys.port.prefix(each.id))
+        if any(port.workload for port in ports) or (await store.snapshot(keys.docked.prefix(each.id))).items:
+            with suppress(NotFound):
+                await Intent(store, project=each.project).networks.set(each.id, is_host_routed=is_host_routed)
 
 
 async def refuse_unconnectable(store: Store, network: Network, uplink: Network | None) -> None:

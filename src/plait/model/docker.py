@@ -12,6 +12,18 @@ from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Entity, Port
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
 _SANDBOX = re.compile(r".*/netns/[0-9a-f]{12}")
 
+GATEWAY_BRIDGE = "docker_gwbridge"
+"""The network that Docker adds to a container whose other networks have no gateway."""
+
+
+def unfiltered_note(port: Port) -> str:
+    """Return the warning for a port whose container has networks that are not Plait's; "" if it has none."""
+    if not port.foreign_networks:
+        return ""
+    networks = ", ".join(map(repr, port.foreign_networks))
+    name = port.container_name or port.name
+    return f"container {name!r} is also on {networks}, where Plait neither sees nor filters its traffic"
+
 
 def is_of_docker(port: Port) -> bool:
     """Whether a port is in a network namespace of Docker's, or still waits for its container."""
@@ -41,6 +53,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     `external` (None: the one of the router's gateway). `is_made`: the network was created for Docker alone,
     and is deleted with its last Docker network. `router`: the id of the router that its options name.
     `listen`: the host address for ports that are published without one; "": all addresses.
+    `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
     """
 
     kind: ClassVar[str] = "Docker network"
@@ -56,6 +69,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     is_made: bool = False
     router: str | None = None
     listen: str = ""
+    has_docker_gateway: bool = False
 
     @property
     def is_of_swarm(self) -> bool:

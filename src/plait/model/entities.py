@@ -139,6 +139,9 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
     can't cross the underlay as they are (`features/direct/flows.py`). `vrf`: see `vrfs.py`.
+
+    On the host uplink, hosts see its endpoints' own addresses if it `is_host_routed`; the uplink's own value
+    is the default for engines' new networks. `reaches_metadata`: the cloud's metadata service is not blocked.
     """
 
     kind: ClassVar[str] = "network"
@@ -160,6 +163,8 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     is_direct: bool = False
     reach: ReachMode = ReachMode.ALL
     vrf: str | None = None
+    is_host_routed: bool = False
+    reaches_metadata: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -454,6 +459,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     controller sets the groups and then enables the port. `has_unknown_addresses`: see `flooding.py`.
     `is_bare_metal`: its machine is on the wire, and `host` serves it (`apps/bare_metal.py`).
     `of_device`: the name of its laptop or phone, if that has ports in several networks.
+    `foreign_networks`: the names of its container's networks that are not Plait's; `has_foreign_egress`: one
+    of them is not internal. `is_secondary`: Docker prefers the default route of another of its ports.
     """
 
     kind: ClassVar[str] = "port"
@@ -488,6 +495,9 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     has_unknown_addresses: bool = False
     is_bare_metal: bool = False
     of_device: str | None = None
+    foreign_networks: tuple[str, ...] = ()
+    has_foreign_egress: bool = False
+    is_secondary: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -612,7 +622,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     either with the reason why they don't apply to all. `addresses`: those at which clients reach its
     published ports, if it has the host uplink. `public_addresses`: those of its devices and of its NAT that
     are not `vteps`, which no rule with a domain opens. `is_unattended`, only in views: its lease has ended,
-    and its switch still forwards with its last flows (`agent/health/unattended.py`).
+    and its switch still forwards with its last flows (`agent/health/unattended.py`). `unrouted`: the ids of
+    the subnets that it should route and translates instead (`view/routed_subnets.py`).
     """
 
     kind: ClassVar[str] = "live host"
@@ -642,6 +653,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     site_ports: tuple[int, ...] = ()
     """The TCP ports at which it serves public sites, and which rules with domains may therefore open."""
     is_unattended: bool = False
+    unrouted: tuple[str, ...] = ()
 
     @property
     def needs_schema(self) -> int:

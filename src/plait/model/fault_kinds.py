@@ -130,6 +130,25 @@ INTERNAL_EGRESS = FaultKind(
     "Docker's internal network {network} has egress, {reason}",
     "{remedy}, and restart the agent",
 )
+PARTLY_FILTERED = _warning(
+    "container-partly-filtered",
+    "container {container!r} is also on {networks}, where its security groups do not apply",
+    "use only Plait's networks, without plait.gateway=docker",
+)
+_MISSES = "firewall rule {rule} misses network {network!r}, "
+RULE_MISSES_TRANSLATED = _warning(
+    "rule-misses-translated",
+    _MISSES + "whose addresses the host does not see",
+    "run 'plait host-uplink set --routed'",
+)
+RULE_MISSES_OVERLAPPING = _warning(
+    "rule-misses-overlapping",
+    _MISSES + "whose subnet {prefix} is public or overlaps another on this host",
+    "choose another subnet",
+)
+RULE_ONLY_FOR_BRIDGES = _warning(
+    "rule-only-for-bridges", _MISSES + "which is on no bridge of Docker's", "add the same rule for {prefix}"
+)
 STALE_NAT = _warning(
     "stale-nat-connections",
     "connections of a removed NAT rule stay open ({error})",

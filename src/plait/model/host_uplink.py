@@ -4,7 +4,8 @@
                 the host's SNAT address       GATEWAY
 
 The switch treats it as any external network. The kernel translates between the host's address on the private
-link and the host's own addresses, so no address of the link appears on a wire.
+link and the host's own addresses, so no address of the link appears on a wire. A routed subnet
+(`view/routed_subnets.py`) crosses the link with its own addresses, so only the kernel translates it.
 """
 
 from collections.abc import Iterable
@@ -21,6 +22,10 @@ PROJECT, NAME = "plait", "host"
 """The network has a project of its own, so that no manifest prunes it. All projects call it `host`."""
 ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
+ROUTES = "host routes"
+"""The ability of an agent to follow `Network.is_host_routed` and `Network.reaches_metadata`."""
+DEVICE = "plait-host"
+"""The host's end of the private link."""
 
 RESERVED_V4 = IPv4Network("198.19.64.0/19")
 """All IPv4 addresses of the host uplink."""
@@ -29,6 +34,8 @@ SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974:2::/64"}
 100.64.0.0/10."""
 GATEWAY = {4: "198.19.64.1", 6: "fd70:6c61:6974:2::1"}
 """The host on the private link. Endpoints see it as the source of the host's loopback clients."""
+HAIRPIN_PORTS = range(16384, 32768)
+"""The gateway's source ports for the host's endpoints, which an unfiltered endpoint sees instead of PROXY."""
 PROXY = {4: "198.19.80.1", 6: "fd70:6c61:6974:1::1"}
 """The source of other clients whose address can't be kept: the host's own endpoints, and clients of the other
 IP version. It differs from `GATEWAY`, so that a rule for the host admits none of them."""

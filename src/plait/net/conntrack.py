@@ -49,6 +49,7 @@ class Connection(NamedTuple):
     destination_port: int
     reply_source: str
     reply_destination: str
+    reply_destination_port: int = 0
 
 
 def find(connections: Iterable[FlushConnections]) -> dict[Name, set[FlushConnections]]:
@@ -112,6 +113,7 @@ def _connection(original: bytes, reply: bytes) -> Connection:
         destination_port=int.from_bytes(there.get((_PROTOCOL, _DESTINATION_PORT), b""), "big"),
         reply_source=address(back, _SOURCE),
         reply_destination=address(back, _DESTINATION),
+        reply_destination_port=int.from_bytes(back.get((_PROTOCOL, _DESTINATION_PORT), b""), "big"),
     )
 
 

@@ -2,13 +2,15 @@
 
 import re
 import socket
+from collections.abc import Iterator
 
 from plait.net.namespaces import output, run
-from plait.net.netlink_messages import join, messages
+from plait.net.netlink_messages import attributes, join, messages
 
 _NETLINK_NETFILTER, _NFNLGRP_NFTABLES = 12, 7
 _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 """NFT_MSG_NEW* and NFT_MSG_DEL* of tables, chains and rules. Sets change often, and matter to no check."""
+_GENERIC_BYTES, _NEW_RULE, _TABLE, _CHAIN = 4, 6, 1, 2  # nfgenmsg, NFT_MSG_NEWRULE, NFTA_RULE_*
 _RULE = re.compile(r"[^{] # handle \d+$", re.MULTILINE)
 
 
@@ -52,6 +54,11 @@ def subscribe() -> socket.socket:
     return join(_NETLINK_NETFILTER, _NFNLGRP_NFTABLES)
 
 
-def changes_rules(notice: bytes) -> bool:
-    """Return whether a notice is about a table, a chain or a rule."""
-    return any(kind in _OF_RULES for kind, _ in messages(notice))
+def changed_chains(notice: bytes) -> Iterator[tuple[str, str]]:
+    """Yield the table's name for each changed table, chain or rule; for a rule also its chain's name."""
+    for kind, body in messages(notice):
+        if kind in _OF_RULES:
+            fields = dict(attributes(body[_GENERIC_BYTES:]))
+            names = fields.get(_TABLE, b""), fields.get(_CHAIN, b"") if kind & 0xFF >= _NEW_RULE else b""
+            table, chain = (each.rstrip(b"\0").decode(errors="replace") for each in names)
+            yield table, chain

@@ -27,7 +27,7 @@ def dns_server(namespace: Path) -> Iterator[set[str]]:
             clients.add(received[1][0])
             response = dns.message.make_response(dns.message.from_wire(received[0]))
             name = response.question[0].name
-            if name.to_text() in OWN_NAMES:
+            if name.to_text().lower() in OWN_NAMES:
                 response.answer.append(dns.rrset.from_text(name, 5, "IN", "A", OWN_ANSWER))
             else:
                 response.set_rcode(dns.rcode.NXDOMAIN)

@@ -124,6 +124,23 @@ def test_an_internal_network_leaves_rules_by_name_in_force(shop: Shop) -> None:
         shop.engine.docker("rm", "--force", "box")
 
 
+def test_a_name_opens_the_port_with_the_default_route_whichever_asks(shop: Shop) -> None:
+    create_network("later", shop.egress, shop.engine)
+    shop.plait("group create two --egress deny")
+    shop.plait("rule add two --egress --domain two.example.net --protocol icmp")
+    shop.internet.records["two.example.net"] = ["two.example.net. A 192.0.2.13"]
+    shop.engine.docker(
+        "run", "-d", "--name=both", "--network=later", "-lplait.groups=two", IMAGE, "sleep", "600"
+    )
+    try:
+        shop.engine.docker("network", "connect", "front", "both")
+        shop.wait_named(6)
+        assert not shop.pings("both", "192.0.2.13")
+        assert shop.pings("both", "two.example.net")
+    finally:
+        shop.engine.docker("rm", "--force", "both")
+
+
 def test_suggested_rules_name_outside_servers_and_follow_their_addresses(shop: Shop, tmp_path: Path) -> None:
     traffic, rules = tmp_path / "shop.traffic", tmp_path / "rules.yaml"
     shop.internet.ttl_s = 0

@@ -8,19 +8,23 @@ from itertools import count
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.docker.conftest import Engines
+from tests.lab.host_uplink.edge import Stage, clear
 from tests.lab.host_uplink.servers import MOMENT_S, Seen, ask
 
 from plait.agent.api.calls import CallFailed
 from plait.intent import egress
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
 _numbers = count(1)
 
-OPTIONS = {"docker": True}
+OPTIONS = {"docker": True, "dns_upstreams": [FAR_V4]}
 
 
 @pytest.fixture(scope="package")
@@ -35,7 +39,7 @@ def underlay() -> None:
     """Not judged in this lab."""
 
 
-def plait(host: LabHost, *arguments: str, status: int = 0) -> str:
+def plait(host: LabHost, *arguments: str, status: int | None = 0) -> str:
     """Run a command on a host; return its output, or its error if it is to fail."""
     command = [
         "ip",
@@ -48,8 +52,16 @@ def plait(host: LabHost, *arguments: str, status: int = 0) -> str:
     done = subprocess.run(
         [*command, plait_command(), *arguments], capture_output=True, text=True, check=False
     )
-    assert done.returncode == status, done.stdout + done.stderr
+    assert status in (None, done.returncode), done.stdout + done.stderr
     return done.stdout + done.stderr
+
+
+def route_by_default(lab: Lab) -> None:
+    async def switch(intent):
+        uplink = await egress.enable_host_uplink(intent.store)
+        await egress.route_engines_networks(intent.store, uplink, is_host_routed=True)
+
+    lab.frontend.run(switch)
 
 
 def state(host: LabHost) -> str:
@@ -58,6 +70,11 @@ def state(host: LabHost) -> str:
         return host.ask("status")["components"].get("host uplink", "")
     except CallFailed:
         return ""
+
+
+def problems(host: LabHost) -> str:
+    """Return the text of `plait status`, whatever its verdict."""
+    return " ".join(plait(host, "status", status=None).split())
 
 
 def soon(namespace: str, address: str, port: int, *, udp: bytes | None = None) -> Seen:
@@ -141,3 +158,32 @@ def servers(lab: Lab) -> Iterator[Servers]:
 @pytest.fixture
 def v4_servers(lab: Lab) -> Iterator[Servers]:
     yield from connected(lab, "10.0.0.0/24")
+
+
+@pytest.fixture(scope="package")
+def all_engines(lab: Lab) -> Engines:
+    """With their own bridge, proxy and firewall rules. Without Plait, Docker sets the policy DROP."""
+    for host in lab.hosts.values():
+        host.run("iptables", "--wait", "-P", "FORWARD", "DROP")
+    return start_engines(lab.hosts.values(), AS_INSTALLED)
+
+
+@pytest.fixture
+def engines(lab: Lab, all_engines: Engines) -> Iterator[Engines]:
+    route_by_default(lab)
+    yield all_engines
+    clear(all_engines)
+    assert lab.frontend.run(lambda intent: intent.networks.list()) == []
+    assert lab.frontend.run(lambda intent: intent.routers.list()) == []
+    lab.wait_ready(*lab.hosts)
+
+
+@pytest.fixture(params=["bridge", "plait"])
+def stage(request: pytest.FixtureRequest, lab: Lab, engines: Engines) -> Stage:
+    """Docker's bridge is the judge: it has to pass each test, too."""
+    return Stage(lab, engines, is_plait=request.param == "plait")
+
+
+@pytest.fixture
+def ours(lab: Lab, engines: Engines) -> Stage:
+    return Stage(lab, engines)

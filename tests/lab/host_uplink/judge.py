@@ -55,9 +55,11 @@ class Container:
 
 
 def with_stanza(project: dict) -> dict:
-    """Return the project with the stanza of docs/how-to/docker.md in each network, and no other change."""
+    """Return the project with the stanza of docs/how-to/docker.md in each network that names no driver."""
     changed = deepcopy(project)
     for key, network in changed["networks"].items():
+        if network.get("driver") == "bridge":
+            continue
         network["driver"] = "plait"
         network["ipam"] = network.get("ipam", {}) | {"driver": "plait"}
         network["driver_opts"] = network.get("driver_opts", {}) | {
@@ -147,11 +149,11 @@ def _names(project: dict, containers: Mapping[str, Container]) -> Iterator[tuple
         )
     owners = {address: name for name, each in containers.items() for address in each.addresses}
     for client, each in containers.items():
-        for (name, kind), addresses in _look_up(each.namespace, sorted(names)).items():
+        for (name, kind), addresses in look_up(each.namespace, sorted(names)).items():
             yield f"{client} finds {name} ({kind})", sorted({owners.get(one, one) for one in addresses})
 
 
-def _look_up(namespace: Path, names: list[str]) -> dict[tuple[str, str], list[str]]:
+def look_up(namespace: Path, names: list[str]) -> dict[tuple[str, str], list[str]]:
     """Ask Docker's resolver in a container for all names at once."""
     asked = [(name, kind) for name in names for kind in ("A", "AAAA")]
     found: dict[tuple[str, str], list[str]] = {each: [] for each in asked}
@@ -202,6 +204,8 @@ def _connections(lab: Lab, project: dict, containers: Mapping[str, Container]) -
     asked = {}
     for name, server in containers.items():
         for network, at in server.networks.items():
+            host = server.engine.host.namespace
+            asked[f"its host reaches {name} in {network}"] = host, at["IPAddress"], EVERY
             for client, each in containers.items():
                 asked[f"{client} reaches {name} in {network}"] = each.namespace, at["IPAddress"], EVERY
         for port in _ports(project, name, "tcp"):

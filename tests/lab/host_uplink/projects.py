@@ -4,6 +4,8 @@ import random
 
 from tests.lab.host_uplink.judge import EVERY
 
+from plait.lab.outside import FAR_V4
+
 
 def port(published: int, target: int = 80, protocol: str = "tcp", **more: str) -> dict:
     return {"published": str(published), "target": target, "protocol": protocol, **more}
@@ -65,6 +67,30 @@ def at_random(seed: int) -> dict:
         ]
         services[f"s{number}"] = service(joined, *ports)
     return {"name": f"random{seed}", "services": services, "networks": networks}
+
+
+def half_moved(seed: int) -> tuple[dict, list[str]]:
+    """Return a random project in which some networks stay bridges, and rules for DOCKER-USER."""
+    chance, project = random.Random(f"mixed {seed}"), at_random(seed)
+    project["networks"][(bridge := chance.choice(("first", "proxy")))] = {
+        "driver": "bridge",
+        "internal": chance.random() < 0.2,
+    }
+    for each in chance.sample(list(project["services"].values()), len(project["services"]) // 2):
+        each["networks"][bridge] = None
+    matches = ["-d 10.0.0.0/8", f"-s {FAR_V4}"]
+    for number, network in enumerate(project["networks"].values()):
+        network["ipam"] = {"config": [{"subnet": f"10.78.{number}.0/24"}]}
+        matches += (f"-{end} 10.78.{number}.0/24" for end in "sd")
+    for each in (port for service in project["services"].values() for port in service["ports"]):
+        matches += (f"-p {each['protocol']} --dport {each[key]}" for key in ("target", "published"))
+        matches.append(f"-p {each['protocol']} -m conntrack --ctorigdstport {each['published']}")
+    verdicts = "DROP", "DROP", "REJECT", "RETURN"
+    rules = [
+        f"{each} -m conntrack --ctstate NEW -j {chance.choice(verdicts)}"
+        for each in chance.sample(matches, 4)
+    ]
+    return project, rules
 
 
 _PLACES = ({}, {}, {"host_ip": "127.0.0.1"}, {"host_ip": "0.0.0.0"}, {"host_ip": "::1"})

@@ -6,8 +6,7 @@ in the form of `projects.py`; these and the random ones then also run on one hos
 
 import json
 import os
-from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import cycle
 from pathlib import Path
 
@@ -17,9 +16,9 @@ from tests.lab.docker.containers import SERVE, page, start
 from tests.lab.docker.outage import store_as
 from tests.lab.host_uplink import judge, projects
 from tests.lab.host_uplink.conftest import plait
+from tests.lab.host_uplink.edge import rules
 from tests.lab.host_uplink.servers import ask, is_free, is_silent, serving
 
-from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -31,26 +30,6 @@ SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_SEEDS", "1")))
 IS_LONG = bool(FILES) or len(SEEDS) > 1
 OTHERS = [*map(projects.at_random, SEEDS), *(json.loads(each.read_text()) for each in FILES)]
 PROJECTS = [projects.SHOP, *(pytest.param(each, marks=pytest.mark.slow) for each in OTHERS)]
-
-
-@pytest.fixture(scope="module")
-def all_engines(lab: Lab) -> Engines:
-    """With their own bridge, proxy and firewall rules. Without Plait, Docker sets the policy DROP."""
-    for host in lab.hosts.values():
-        host.run("iptables", "--wait", "-P", "FORWARD", "DROP")
-    return start_engines(lab.hosts.values(), AS_INSTALLED)
-
-
-@pytest.fixture
-def engines(lab: Lab, all_engines: Engines) -> Iterator[Engines]:
-    yield all_engines
-    for engine in all_engines.values():
-        if containers := engine.docker("ps", "--all", "--quiet").split():
-            engine.docker("rm", "--force", *containers)
-        engine.docker("network", "prune", "--force")
-    assert lab.frontend.run(lambda intent: intent.networks.list()) == []
-    assert lab.frontend.run(lambda intent: intent.routers.list()) == []
-    lab.wait_ready(*lab.hosts)
 
 
 def on_the_bridge(lab: Lab, project: dict, places: dict, folder: Path) -> judge.Observed:
@@ -118,6 +97,27 @@ def test_a_project_means_the_same_when_it_starts_without_the_store(
         for container in judge.containers_of(project, places).values():
             container.engine.docker("restart", "--time", "0", container.shown["Id"])
         assert judged(lab, project, places, expected) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_half_moved_project_is_as_open_and_as_closed_as_before(
+    lab: Lab, engines: Engines, seed: int, tmp_path: Path
+) -> None:
+    project, closing = projects.half_moved(seed)
+    bridges = {name for name, each in project["networks"].items() if "driver" in each}
+    places = {
+        name: engines["h1" if bridges & {*each["networks"]} else "h2"]
+        for name, each in project["services"].items()
+    }
+    with ExitStack() as stack:
+        for host in lab.hosts.values():
+            # As without br_netfilter, which Docker 28 does not load: frames inside a bridge pass no rule.
+            host.run("sysctl", "--ignore", "net.bridge.bridge-nf-call-iptables=0")
+            stack.enter_context(rules(host, "DOCKER-USER", *closing))
+        expected = on_the_bridge(lab, project, dict.fromkeys(places, engines["h1"]), tmp_path)
+        with judge.running(judge.with_stanza(project), places, tmp_path):
+            assert judged(lab, project, places, expected) == [], closing
 
 
 def test_a_port_is_in_force_when_docker_run_returns_and_a_taken_one_is_refused_by_name(

@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,13 +11,16 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.host_uplink.conftest import Servers, connected, soon, state
+from tests.lab.host_uplink.conftest import Servers, connected, route_by_default, soon, state
+from tests.lab.host_uplink.edge import PRIVATE, Stage
+from tests.lab.host_uplink.judge import HOST_GATEWAY
 from tests.lab.host_uplink.servers import is_silent, serving
 from tests.lab.host_uplink.test_host import works
 from tests.lab.mesh.devices import address_of
 
 from plait.intent.external.publishing import PortNumber
 from plait.lab import netns
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
@@ -60,8 +64,9 @@ def firewalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tupl
             (tmp_path / name).write_text(f'#!/bin/sh\nexec {there} {program} "$@"\n')
             (tmp_path / name).chmod(0o755)
         monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-        lab.start_agents()
+        lab.start_agents(docker=True)
         lab.enable_host_uplink()
+        route_by_default(lab)
         for servers in connected(lab, "10.0.0.0/24", "fd00:10::/64"):
             servers.publish(PortNumber(8080, 80), servers.one, host="h1")
             yield servers, str(tmp_path / "on-h1")
@@ -81,6 +86,27 @@ def test_ufw_lets_it_pass_after_its_start_and_its_reload(firewalled: tuple[Serve
     for command in ("--force enable", "reload", "default reject routed"):
         subprocess.run([on_h1, "ufw", *command.split()], check=True)
         protects_the_host_and_passes_containers(servers)
+
+
+def test_ufw_s_rules_for_containers_hold_as_on_docker_s_bridge(firewalled: tuple[Servers, str]) -> None:
+    """DOCKER-USER is set up as by ufw-docker."""
+    servers, run = firewalled[0], partial(shell, *firewalled)
+    h1, engines = servers.h1, start_engines([servers.h1], AS_INSTALLED)
+    run("ufw allow from 203.0.113.0/24; ufw --force enable")
+    for each in PRIVATE:
+        run(f"ufw allow from {each} to any port 7001")
+        run(f"iptables -I DOCKER-USER -m conntrack --ctstate NEW -d {each} -j DROP")
+    run("iptables -I DOCKER-USER -j ufw-user-forward")
+    for port, name in enumerate(("bridged", "moved"), 8001):
+        stage = Stage(servers.lab, engines, is_plait=name == "moved")
+        stage.network(name)
+        box = stage.start(name, name, f"-p{port}:80")
+        with serving(box.namespace, name, 80), serving(h1.namespace, "host", 7001, 7002):
+            assert soon(box.namespace, HOST_GATEWAY, 7001)
+            assert is_silent(box.namespace, HOST_GATEWAY, 7002)
+            assert is_silent(servers.far, h1.address, port)
+            run(f"ufw route allow proto tcp to {box.address} port 80")
+            assert soon(servers.far, h1.address, port).server == name
 
 
 def start_firewalld(servers: Servers, on_h1: str, tmp_path: Path) -> None:
@@ -126,8 +152,16 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
     needed = (address_of(servers.lab, h1), 7947), (h1.address, 7950)
     run("mkdir -p /etc/plait/pki; touch /etc/plait/pki/ca.key")
     before = run(rules)
-    with serving(h1.namespace, "host", 7947), serving(h1.namespace, "host", 7950):
-        assert all(is_silent(h2.namespace, *each) for each in needed)
+
+    def connects(to: tuple[str, int]) -> bool:
+        with netns.inside(h2.namespace, socket.socket) as client:
+            client.settimeout(1)
+            return client.connect_ex(to) == 0
+
+    # The agent's gossip has the same port in the mesh.
+    public = netns.inside(h1.namespace, partial(socket.create_server, (h1.address, 7947)))
+    with public, serving(h1.namespace, "host", 7950):
+        assert not any(map(connects, needed))
         printed = json.loads(run("plait cluster firewall --dry-run -o json 2>/dev/null"))["commands"]
         assert run(rules) == before
         opened = run("plait cluster firewall")
@@ -135,9 +169,8 @@ def opens_and_closes(servers: Servers, on_h1: str, *, reload: str, rules: str) -
         assert "firewall drops" not in opened
         assert "7954" not in "".join(printed)
         assert "open the firewall" not in run(f"{reload}; plait cluster firewall")
-        for each in needed:
-            soon(h2.namespace, *each)
-        assert is_silent(h2.namespace, h1.address, 7947)
+        wait_until(lambda: all(map(connects, needed)), "the cluster's ports are open", timeout_s=30)
+        assert not connects((h1.address, 7947))
         run(f"{sys.executable} -c '{_CLOSE}'")
         assert run(rules) == before
 

@@ -1,6 +1,7 @@
 """Containers run on, start and stop while their hosts have different versions."""
 
 import signal
+from functools import partial
 
 import pytest
 from tests.earlier import unpack
@@ -73,6 +74,10 @@ def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path):
         pinger = Pinger(client, [address(engines["h1"], "old-h1", "web")], interval_s=0.02).start()
         lab.host(name).kill_agent(signal.SIGTERM)
         start_agent(lab, name, version)
+        if (name, version) == ("h1", THIS):
+            lab.host(name).run(plait_command(), "host-uplink", "set", "--routed")
+            own = partial(page, lab.host(name).namespace, address(engines[name], "shop-h1", "web"))
+            wait_until(own, "the upgraded host reaches its container")
         assert pinger.wait_answered(20)
         assert pinger.stop(wait_s=10).lost == 0
         for host in engines:

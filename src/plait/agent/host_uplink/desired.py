@@ -15,8 +15,11 @@ from plait.model.host_uplink import (
     version_of,
 )
 from plait.model.view.lens import Lens
+from plait.model.view.records import RoutedSubnet
+from plait.model.view.routed_subnets import candidates
 from plait.model.view.view import View
 from plait.net.host_uplink.relay import Port
+from plait.net.host_uplink.ruleset import Target
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +32,7 @@ class HostPort:
     publication: str
     listener: Listener
     relayed: Port
+    target: Target
     is_translated: bool
     is_bound: bool = False
 
@@ -37,7 +41,8 @@ class HostPort:
 class DesiredUplink:
     """`exits`: the switch's SNAT addresses by IP version; `forwarded`: the versions that endpoints use.
 
-    `mtu_bytes`: the largest packet that reaches every endpoint.
+    `mtu_bytes`: the largest packet that reaches every endpoint. `routed`: those of the `candidates` that the
+    agent has chosen.
     """
 
     exits: Mapping[int, str]
@@ -45,6 +50,8 @@ class DesiredUplink:
     mtu_bytes: int
     tunnel_ports: tuple[int, ...]
     ports: tuple[HostPort, ...]
+    candidates: tuple[RoutedSubnet, ...] = ()
+    routed: frozenset[RoutedSubnet] = frozenset()
 
 
 def desired(view: View, versions: tuple[int, ...]) -> DesiredUplink | None:
@@ -74,6 +81,8 @@ def desired(view: View, versions: tuple[int, ...]) -> DesiredUplink | None:
         mtu_bytes=min(size for size in sizes if size is not None),
         tunnel_ports=tunnel_ports(view.all(LiveHost)),
         ports=ports,
+        candidates=candidates(view),
+        routed=frozenset(view.all(RoutedSubnet)),
     )
 
 
@@ -89,7 +98,21 @@ def _ports(
             continue
         is_translated = version in reached and listener.address != "::1"
         to = version if version in reached else reached[0]
+        target = _routed(lens, publication, to) or Target(exits[to], publication.number, GATEWAY[to])
         relayed = Port(
-            *listener, exits[to], publication.number, GATEWAY[to], "" if is_translated else PROXY[to]
+            *listener, target.address, target.number, target.gateway, "" if is_translated else PROXY[to]
         )
-        yield HostPort(publication.id, listener, relayed, is_translated, publication.is_bound)
+        yield HostPort(publication.id, listener, relayed, target, is_translated, publication.is_bound)
+
+
+def _routed(lens: Lens, publication: Publication, version: int) -> Target | None:
+    """Return the endpoint behind a published port, if it is on this host and in a routed subnet."""
+    if (port := lens.port(publication.port or "")) is None:
+        return None
+    for fixed in port.addresses:
+        is_target = fixed.address in publication.inside and version_of(fixed.address) == version
+        if is_target and (subnet := lens.get(RoutedSubnet, fixed.subnet)) is not None:
+            return Target(
+                fixed.address, publication.target_port, subnet.gateway, is_unfiltered=not port.groups
+            )
+    return None

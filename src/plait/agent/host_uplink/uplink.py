@@ -6,13 +6,13 @@
 Rule 1: nothing is removed before the view is complete, or when the agent stops.
 Rule 2: a host of a cluster without the host uplink is not touched.
 Rule 3: a firewall that can't be opened delays a container, but does not stop it: at boot, Docker tries once.
+Rule 4: only a change of published ports, of bridges or of a firewall starts a process.
 """
 
 import asyncio
-import re
-import shutil
 import socket
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from functools import partial
 from time import monotonic
 
@@ -20,21 +20,24 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
-from plait.agent.host_uplink.desired import DesiredUplink, HostPort, desired
+from plait.agent.host_uplink.desired import DesiredUplink, desired
+from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
+from plait.agent.host_uplink.missed_rules import missed_rules
 from plait.agent.host_uplink.ports import HeldPorts
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Turn
 from plait.intent.errors import NotUp, Taken
 from plait.model.entities import LiveHost
 from plait.model.external import Publication
-from plait.model.host_uplink import ABILITY, PHYSICAL, Listener
+from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTES, Listener, version_of
 from plait.model.mesh import Encryption
-from plait.model.policy import Protocol
-from plait.model.view.records import Key, KeyKind, Uplinks
-from plait.net import conntrack, links, nftables
+from plait.model.view.records import Change, Key, KeyKind, RoutedSubnet, Uplinks
+from plait.model.view.routed_subnets import candidates, choose
+from plait.net import nftables
+from plait.net.firewall import docker_user, legacy, listing
 from plait.net.host_services import digest_of
-from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
-from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
+from plait.net.host_uplink import firewalls, link
+from plait.net.host_uplink.ruleset import TABLE
 from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
@@ -51,12 +54,26 @@ IN_FORCE_WITHIN_S = 15.0
 
 _MESH_REMEDY = "move the mesh to another port with option mesh_port, or choose another port"
 _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
-    {"network", "exit", "publications", "service", "gateways to", "interfaces", "room", "host", "uplinks"}
+    {
+        "network",
+        "exit",
+        "publications",
+        "service",
+        "gateways to",
+        "interfaces",
+        "room",
+        "host",
+        "uplinks",
+        "port",
+        "subnets",
+    }
 )
+_ALL = frozenset({"link", "table", "firewalls"})
+"""The parts that another program may change."""
+_OF_BRIDGED = ("PREROUTING", "POSTROUTING", "DOCKER")
+"""The chains that Docker changes for each container on a bridge."""
 UNUSABLE = (LinkUnusable, NamespaceUnusable, OSError)
 """The exceptions that are raised if the host refuses a part."""
-
-_ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
 
 
 def owner_of(config: Config) -> str:
@@ -77,7 +94,7 @@ def leave(config: Config) -> None:
 
 
 class HostUplink(Part):
-    """The host uplink's reconciler. `on_addresses` is called when the host's addresses have changed."""
+    """The host uplink's reconciler. `on_addresses` is called when the result of `describe` changes."""
 
     turn = Turn.DATAPATH
 
@@ -103,7 +120,12 @@ class HostUplink(Part):
         self._translated: DesiredUplink | None = None
         """The last state that Plait's own rules got. It becomes `_applied` once other firewalls are open."""
         self._state = self._fault = ""
-        self._suspects = {"link", "rules"}
+        self._suspects = set(_ALL)
+        self._settled: set[RoutedSubnet] = set()
+        """The candidates that the kernel routes, or that stay translated."""
+        self._unrouted: tuple[str, ...] = ()
+        self._legacy: list[bytes] = []
+        self._closing_rules: list[str] = []
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -129,6 +151,20 @@ class HostUplink(Part):
                 remedy = self._fault or "see 'plait status'"
                 raise NotUp("the host uplink of this host is not ready", remedy) from None
 
+    async def routed(self, network: str) -> None:
+        """Return once the host sees a network's endpoints as it will, so no packet evades its firewall."""
+
+        def is_settled(subnet: RoutedSubnet) -> bool:
+            return subnet in self._settled and self._engine.is_in_force(Key("routed subnet", subnet.id))
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(IN_FORCE_WITHIN_S):
+                while self._vswitch is not None and not self._fault:
+                    own = (each for each in candidates(self._engine.view) if each.network == network)
+                    if all(map(is_settled, own)):
+                        return
+                    await self._progress.wait()
+
     def _are_in_force(self, publications: Collection[str], state: DesiredUplink | None) -> bool:
         for id in publications:
             if id in self._ports.refused:
@@ -141,7 +177,8 @@ class HostUplink(Part):
     # -- calls from the agent
 
     def describe(self, here: LiveHost) -> LiveHost:
-        return replace(here, abilities=(*here.abilities, ABILITY), addresses=self._addresses)
+        abilities = *here.abilities, ABILITY, ROUTES
+        return replace(here, abilities=abilities, addresses=self._addresses, unrouted=self._unrouted)
 
     def confirmed(self) -> None:
         """Wake the frontends that wait for flows."""
@@ -180,18 +217,40 @@ class HostUplink(Part):
 
     async def _keep(self) -> None:
         """Keep the desired state, for as long as the view has a host uplink."""
-        self._suspects = {"link", "rules"}
+        self._suspects = set(_ALL)
         while (wanted := self._desired()) is not None:
             suspects, self._suspects = self._suspects, set()
             try:
+                if "link" in suspects or self._settled != set(wanted.candidates):
+                    await self._choose(wanted.candidates)
+                    if (chosen := self._desired()) is None or chosen.candidates != wanted.candidates:
+                        self._suspects |= suspects | {"link"}
+                        continue
+                    wanted = chosen
                 await self._apply(wanted, suspects)
                 self._applied, self._fault = wanted, ""
             except UNUSABLE as error:
                 self._applied, self._fault = None, " ".join(str(error).split())
-                self._suspects |= {"link", "rules"}
+                self._suspects |= _ALL
             self._report(wanted)
             self.confirmed()
             await self._rest(wanted, after_notices=bool(suspects))
+
+    async def _choose(self, wanted: Collection[RoutedSubnet]) -> None:
+        """Put the subnets that this host can route into the view."""
+        view = self._engine.view
+        self._settled.intersection_update(wanted)
+        reached = await to_its_end(link.reached_otherwise) if wanted else []
+        reached += (each for host in view.all(LiveHost) for each in (*host.vteps, *host.addresses))
+        before = set(view.all(RoutedSubnet))
+        possible = (each for each in wanted if version_of(each.prefix) in link.versions())
+        after = set(choose(possible, reached, before))
+        changes = {each.id: None for each in before - after} | {each.id: each for each in after - before}
+        self._engine.change(Change(RoutedSubnet, id, each) for id, each in changes.items())
+        unrouted = tuple(sorted({each.id for each in wanted} - {each.id for each in after}))
+        if unrouted != self._unrouted:
+            self._unrouted = unrouted
+            self._on_addresses()
 
     async def _apply(self, wanted: DesiredUplink, suspects: set[str]) -> None:
         before = self._applied
@@ -209,14 +268,15 @@ class HostUplink(Part):
             await to_its_end(partial(self._ports.hold, wanted.ports, monotonic()))
         if suspects or before != wanted or held != self._ports.held:
             rules = partial(
-                self._kernel.ensure_rules, wanted, self._ports.held, is_suspect="rules" in suspects
+                self._kernel.ensure_rules, wanted, self._ports.held, is_suspect="table" in suspects
             )
             await to_its_end(rules)
             self._translated = wanted
-            if "rules" in suspects:
-                await to_its_end(firewalls.open_all)
-        else:
-            await to_its_end(firewalls.open_legacy)
+        self._settled = set(wanted.candidates)
+        if (outline := legacy.outline()) != self._legacy or "firewalls" in suspects:
+            self._legacy = outline
+            await to_its_end(firewalls.open_all)
+            self._closing_rules = docker_user.closing_rules(await to_its_end(listing.read))
 
     async def _rest(self, applied: DesiredUplink, *, after_notices: bool) -> None:
         """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""
@@ -233,6 +293,7 @@ class HostUplink(Part):
     async def _remove(self) -> None:
         self._is_linked, self._applied = False, None
         self._plug()
+        await self._choose(())
         try:
             await to_its_end(partial(self._ports.hold, (), monotonic()))
             await to_its_end(partial(remove_from_kernel, self._owner))
@@ -269,6 +330,8 @@ class HostUplink(Part):
             self._engine.components.set("host uplink", state)
             if self._fault or self._ports.refused:
                 log.warning("host uplink is not as desired, trying again", reason=state)
+        if wanted is None or self._settled == set(candidates(view)):
+            self._engine.faults.set("missed rules", *missed_rules(view, self._closing_rules))
         if (addresses := () if wanted is None else self._kernel.addresses) != self._addresses:
             self._addresses = addresses
             self._on_addresses()
@@ -279,74 +342,14 @@ class HostUplink(Part):
             notice = changes.recv(1 << 16)
         except OSError:  # ENOBUFS: notices were lost.
             notice = b""
-        if part == "link" or not notice or nftables.changes_rules(notice):
-            self._suspects.add(part)
+        if part == "link" or not notice:
+            self._suspects |= {part} if part == "link" else _ALL
+        else:
+            tables = (table for table, chain in nftables.changed_chains(notice) if chain not in _OF_BRIDGED)
+            self._suspects.update("table" if f"inet {each}" == TABLE else "firewalls" for each in tables)
+        if self._suspects:
             self._wake.set()
 
 
 def _of_link(state: DesiredUplink) -> object:
-    return state.exits, state.mtu_bytes
-
-
-class KernelUplink:
-    """Gives the host's kernel the desired state of the host uplink. Calls block.
-
-    `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
-    which clients reach published ports.
-
-    For safety, the ruleset is installed before forwarding is switched on.
-    """
-
-    def __init__(self, owner: str, mesh: str | None) -> None:
-        self.addresses: tuple[str, ...] = ()
-        self._owner = owner
-        self._mesh = mesh
-        self._table = nftables.Table(TABLE)
-        self._ruleset: Ruleset | None = None
-
-    def ensure_link(self, desired: DesiredUplink, *, is_userspace: bool) -> None:
-        """Create the link, with its addresses and routes. Raises `UNUSABLE`."""
-        link.ensure(self._owner, desired.exits, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace)
-        self.addresses = link.public_addresses()
-
-    def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:
-        """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
-        if shutil.which("nft") is None:
-            raise NamespaceUnusable("nft is missing: apt-get install nftables")
-        ruleset = Ruleset(
-            exits=desired.exits,
-            published={each.listener: each.relayed.target_number for each in held if each.is_translated},
-            tunnel_ports=desired.tunnel_ports,
-            mesh=self._mesh,
-            closed_devices=(HOST_NETWORKS, *_engines_bridges()),
-            guarded=forwarding.guard(desired.forwarded),
-            docker_dns=docker_dns.next_server(),
-        )
-        before, self._ruleset = self._ruleset, None
-        is_intact = before is not None and (not is_suspect or self._table.is_intact())
-        self._table.write(ruleset.text(), is_intact=is_intact)
-        forwarding.switch_on(desired.forwarded)
-        if not is_intact or before is None or _udp(before) != _udp(ruleset):
-            conntrack.delete_of_host(partial(ruleset.is_stale, own=link.own_addresses()))
-        self._ruleset = ruleset
-
-
-def remove_from_kernel(owner: str) -> None:
-    """Remove the link and all rules, if they are this owner's. Raises `UNUSABLE`."""
-    if not link.belongs_to(owner):
-        return
-    forwarding.switch_off(forwarding.guarded())
-    if shutil.which("nft") is not None:
-        firewalls.close_all()
-        nftables.remove(TABLE)
-    links.remove(link.TO_SWITCH)
-
-
-def _engines_bridges() -> list[str]:
-    """Return the bridges of container engines. Their networks are isolated from all others."""
-    bridges = (name for name, each in links.states().items() if each.kind == "bridge")
-    return sorted(filter(_ENGINES_BRIDGE.fullmatch, bridges))
-
-
-def _udp(ruleset: Ruleset) -> object:
-    return ruleset.exits, {at: to for at, to in ruleset.published.items() if at.protocol is Protocol.UDP}
+    return state.exits, state.mtu_bytes, state.routed

@@ -5,13 +5,15 @@ from typing import Annotated
 
 from plait.agent.options.option import Option
 
+USUAL_PER_S = 2000
+
 
 @dataclass(frozen=True, kw_only=True)
 class PortLimitOptions:
     """Options for per-port and per-project limits."""
 
     port_first_packets_per_s: Annotated[
-        int,
+        int | None,
         Option(
             "Maximum new flows per second for each port, and separately its maximum DNS queries per "
             "second. The kernel datapath allows ten times as many. The limits of [other "
@@ -20,8 +22,9 @@ class PortLimitOptions:
             unit="frames a second",
             low=0,
             high=1_000_000,
+            automatic=f"{USUAL_PER_S}, but new flows and queries are free on a host with one project",
         ),
-    ] = 2000
+    ] = None
     project_first_packets_per_s: Annotated[
         int | None,
         Option(
@@ -68,4 +71,5 @@ class PortLimitOptions:
     def first_packets_per_s(self) -> tuple[int, int]:
         """The rates of a port and of a project."""
         port, project = self.port_first_packets_per_s, self.project_first_packets_per_s
+        port = USUAL_PER_S if port is None else port
         return port, 2 * port if project is None else project

@@ -15,6 +15,7 @@ from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
+from plait.model.docker import unfiltered_note
 from plait.model.entities import Port
 from plait.model.policy import Protocol
 from plait.store.api import Store
@@ -47,7 +48,7 @@ async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
     if port.id in unready:
         return Reachers(port=port, stored=stored, reason=unready[port.id])
     check = ConnectionCheck(stored, unready)
-    notes = []
+    notes = [unfiltered_note(port)] if port.foreign_networks else []
     if down := sum(each.id in unready and each.project == port.project for each in senders):
         notes.append(f"{counted(down, 'port')} left out, because they are not up: see 'plait port list'")
     network = stored.networks.get(port.network)

@@ -5,9 +5,10 @@ from functools import partial
 from ipaddress import ip_network
 from typing import NamedTuple
 
-from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.connection import ConnectionCheck, first_packet
 from plait.diagnose.from_outside import Entering, enter
 from plait.diagnose.question import QuestionRecords
+from plait.diagnose.to_outside import router_to_host
 from plait.diagnose.who.inside import Allowed, Traffic, TrafficFilter, addresses_of, allowed, kinds
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
@@ -18,6 +19,7 @@ from plait.model.host_uplink import covers
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
+from plait.model.view.routed_subnets import is_routed_by
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import readable
@@ -80,7 +82,22 @@ async def clients(
             continue
         for prefix, without, passing in _regions(named, inner.family, partial(allowed_from, entrance, inner)):
             found.append(Clients(prefix, without, address, len(entrance.addresses) > 1, passing))
+    for gateway, address in _from_own_host(stored, port):
+        inner = first_packet(gateway, address, Protocol.ICMP, 0)
+        if passing := allowed_from(_Entrance([address]), inner, gateway):
+            found.append(Clients(str(ip_network(gateway)), (), address, False, passing))
     return found
+
+
+def _from_own_host(stored: Stored, port: Port) -> Iterator[tuple[str, str]]:
+    """Yield the host's address and the port's in each subnet that the port's host routes."""
+    network, host = stored.networks[port.network], stored.hosts.get(port.host or "")
+    for fixed in port.addresses:
+        subnet = stored.subnets.get(fixed.subnet)
+        if subnet is None or subnet.gateway is None or not is_routed_by(host, network, subnet.id):
+            continue
+        if network.is_internal or router_to_host(stored, port, subnet.gateway) is not None:
+            yield subnet.gateway, fixed.address
 
 
 async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[_Entrance]:

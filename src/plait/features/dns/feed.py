@@ -174,7 +174,7 @@ def source_of(key: EntryKey) -> Key:
 
 
 def _client(lens: Lens, ofport: str) -> Client | None:
-    port = lens.port_at(int(ofport))
+    port = _stands_for(lens, lens.port_at(int(ofport)))
     endpoint = None if port is None else lens.endpoint(port)
     if port is None or endpoint is None:
         return None
@@ -184,15 +184,26 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         return Client(endpoint.network, lens.networks_beside(port), port=port, has_foreign_egress=True)
     other_names = OtherNames.FORWARD if record is None else record.other_names
     filters = {each.id: each.groups if each.security else () for each in _connecting_ports(lens, record)}
+    beside, has_foreign_egress = lens.networks_beside(port), record is not None and record.has_foreign_egress
     clients = []
     for id, ids in (filters or {port: endpoint.groups if endpoint.policy else ()}).items():
         groups = [group for each in ids if (group := lens.group(each)) is not None]
         if len(groups) < len(ids):
             return None  # A security group that has not arrived may restrict DNS.
         restriction = _restriction(lens, groups)
-        clients.append(Client(endpoint.network, lens.networks_beside(port), other_names, restriction, id))
+        clients.append(Client(endpoint.network, beside, other_names, restriction, id, has_foreign_egress))
     # Only the engine knows which of several has the default route, so a restricted one counts.
     return min(clients, key=lambda each: each.restriction is None)
+
+
+def _stands_for(lens: Lens, id: str | None) -> str | None:
+    """Return the port that a query counts for: of several with egress, the one with the default route."""
+    port = None if id is None else lens.port(id)
+    network = lens.network(port.network) if port is not None and port.is_secondary else None
+    if port is None or network is None or _egress(lens, network) is not Egress.BY_GATEWAY:
+        return id
+    first = (each.id for each in lens.ports_beside(port.id) if each.workload and not each.is_secondary)
+    return next((each for each in first if lens.endpoint(each) is not None), id)
 
 
 def _connecting_ports(lens: Lens, asking: Port | None) -> list[Port]:

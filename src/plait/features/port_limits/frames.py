@@ -8,6 +8,7 @@ Rule 1: no port waits for its guard, and one that can't have it works without; `
 Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
 Rule 3: the frames of subports count against their parent, whose device they share.
 Rule 4: a port that forwards the frames of others for a feature has no limit.
+Rule 5: by default, new flows are free while all ports are of one project, as they are on a bridge.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ import socket
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from time import monotonic
 from typing import Any, NamedTuple
 
 import structlog
@@ -28,6 +30,7 @@ from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import guard, veth
 from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
 from plait.features.fastpath.links import FastPathLinks
+from plait.features.port_limits.drops import RecentDrops
 from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.view.records import Key, ResolvedEndpoint
@@ -62,6 +65,8 @@ class FrameLimits:
         self._faults = engine.faults
         self._devices: dict[str, int] = {}
         self._running: set[str] = set()
+        self._recent = RecentDrops()
+        self._totals: dict[str, int] = {}
         engine.on_dirty(self._on_dirty)
 
     def expect_running(self, port: str) -> None:
@@ -88,6 +93,13 @@ class FrameLimits:
     def dropped_of_all(self) -> dict[str, int]:
         """Return the frames of all ports that exceeded their limits, by reason."""
         return {} if self.shares is None else self.shares.dropped_of_all()
+
+    def report_drops(self, now: float) -> None:
+        """Warn of the ports that have lost frames. Their counters are read only if the total has grown."""
+        if self.shares is not None and (totals := self.dropped_of_all()) != self._totals:
+            self._totals = totals
+            self._recent.count({port: self.shares.dropped(at) for port, at in self._devices.items()}, now)
+        self._faults.set("dropped frames", *self._recent.faults(self._view, now))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         ports = (self._view.get(Port, id) for kind, id in dirty if kind in _OF_PORTS) if self._devices else ()
@@ -144,6 +156,7 @@ class FrameGuards(Part):
         self._sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False
+        self._frees_flows = False
         self._state = ""
         self._changed: dict[str, str | None] = {}
         self._guarded: dict[str, _Guarded] = {}
@@ -202,6 +215,8 @@ class FrameGuards(Part):
             while True:
                 if self._guard is not None:
                     self._guard.renew()
+                    self._follow_projects(self._guard)
+                    self.limits.report_drops(monotonic())
                 self._woken.clear()
                 await self._carry_out()
                 await wait_at_most(self._woken, LEASE_S / 3)
@@ -209,6 +224,14 @@ class FrameGuards(Part):
             if self._notices is not None:
                 asyncio.get_running_loop().remove_reader(self._notices)
                 self._notices.close()
+
+    def _follow_projects(self, loaded: Guard) -> None:
+        """Keep rule 5. The ports that agents create for themselves don't count."""
+        projects = {each.project for each in self._engine.view.all(Port) if not each.is_auxiliary}
+        frees_flows = self._driver.config.port_first_packets_per_s is None and len(projects) <= 1
+        if frees_flows != self._frees_flows:
+            self._frees_flows = frees_flows
+            loaded.shares.set_rates(self._rates, is_kernel=self._is_kernel, frees_flows=frees_flows)
 
     def _watch_links(self) -> None:
         """Follow the kernel's notices about devices, from the first guard on. Raises OSError."""

@@ -11,7 +11,7 @@ packet with its copy, and the agent does not see a flood of such answers.
 import asyncio
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from itertools import count
 from time import monotonic
 from typing import Any
@@ -22,10 +22,12 @@ from plait.agent.engine import Engine
 from plait.agent.part import Addition, Part
 from plait.agent.switch.access import SwitchLink
 from plait.features.dns.resolver.resolver import RATE_PER_S
+from plait.features.port_limits.drops import THROTTLED, by_limit
 from plait.features.port_limits.fairness import TenantPort, divided, flooders
 from plait.features.port_limits.flows import no_new_connections
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
+from plait.model.faults import Fault
 from plait.model.view.records import Attachment, Change, OwnMeter, Throttle
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
@@ -96,6 +98,7 @@ class ThrottledPorts:
         }
         if differing := [port for port in {*before, *after} if before.get(port) != after.get(port)]:
             self._engine.change(Change(Throttle, port, after.get(port)) for port in differing)
+        self._engine.faults.set("throttled ports", *_warnings(self._engine.view))
 
 
 def tenant_at(view: View, ofport: int) -> TenantPort | None:
@@ -111,6 +114,13 @@ def exceeded_limits(view: View) -> dict[str, list[str]]:
         for each in view.all(Throttle)
         if view.get(Port, each.port) is not None
     }
+
+
+def _warnings(view: View) -> Iterator[Fault]:
+    exceeded = [(port, limit) for port, limits in exceeded_limits(view).items() for limit in limits]
+    for limit, ports in by_limit(view, exceeded):
+        option = "port_connections_percent" if limit == CONNECTIONS else "flood_percent"
+        yield THROTTLED(limit=limit, ports=ports, option=option)
 
 
 class ThrottlingReport(Part):

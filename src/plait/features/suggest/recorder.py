@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from itertools import product
 
+from msgspec.structs import replace
+
 from plait.features.devices.model import device_of
 from plait.features.https.paths import SiteBackend, read_backends
 from plait.features.https.proxy.addresses import address_of
@@ -23,13 +25,14 @@ from plait.model import domains
 from plait.model.codec import decode
 from plait.model.docker import has_lasting_name
 from plait.model.entities import Port, Subnet
+from plait.model.host_uplink import HAIRPIN_PORTS, PROXY, version_of
 from plait.model.observation import End, Filter, Reason, Sample, Stage, Verdict
 from plait.model.openings import OwnAddresses, opening
 from plait.model.policy import Direction, Group, Protocol
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.store.reads import readable
+from plait.store.reads import read_below, readable
 from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_SYN
 
 PART_S, WAIT_S, NAMING_S, REMEMBERED_S = 2.0, 2.0, 15.0, 60.0
@@ -77,6 +80,7 @@ class Recorder:
         self._networks: dict[str, str] = {}
         self._sites: Sequence[SiteBackend] = ()
         self._own = OwnAddresses()
+        self._gateways: set[tuple[str, str | None]] = set()
         self._ended = self._read_at = time.time()
         self.has_read = False
 
@@ -105,9 +109,14 @@ class Recorder:
             following.result()
         began = time.time()
         self._groups = await self._intent.groups.list()
-        self._networks = {each.id: each.name for each in await self._intent.networks.list()}
         self._sites = await read_backends(self._intent.store, self._intent.project)
         self._own = OwnAddresses.of(self._inquiry.living, await self._external_prefixes())
+        networks = await self._intent.networks.list()
+        self._networks = {each.id: each.name for each in networks}
+        routed = {each.id for each in networks if each.is_host_routed}
+        for id in routed.difference(network for network, _ in self._gateways):
+            subnets = await read_below(self._intent.store, Subnet, keys.subnet.prefix(id))
+            self._gateways.update((id, each.gateway) for each in subnets)
         self._read_at, self.has_read = began, True
 
     async def _external_prefixes(self) -> list[str]:
@@ -142,6 +151,11 @@ class Recorder:
                 ),
             }
         )
+        # An entry of `missed`, because earlier versions refuse a recording with a new field.
+        mixed = {
+            (node_of(each).name, name) for each in self._ports.values() for name in each.foreign_networks
+        }
+        totals.update(f"networks of {node} that Plait neither sees nor filters" for node, _ in mixed)
         part.missed, self._counted = dict(totals - self._counted), totals
         self._waiting += ((now, sample) for _, sample in inquiry.samples)
         inquiry.samples.clear()
@@ -170,7 +184,9 @@ class Recorder:
             if now - at < (wait_s if is_named else naming_s):
                 self._waiting.append((at, sample))
             elif is_final and is_named:
-                part.connections += _connections(sample, ports[0], ports[1], self._own)
+                part.connections += _connections(
+                    self._as_filtered(sample, ports[1]), ports[0], ports[1], self._own
+                )
                 if ports[1] is None:
                     address = sample.destination.address
                     opened = opening(address, None, self._own)
@@ -203,6 +219,14 @@ class Recorder:
             else:
                 self._inquiry.lookups.append((id, name))
         part.allowed_lookups = {group.name: group.lookups for group in self._groups if group.lookups}
+
+    def _as_filtered(self, sample: Sample, receiver: Port | None) -> Sample:
+        """Return a sample with the source that the receiver will see once it has security groups."""
+        source = sample.source
+        is_gateway = receiver is not None and (receiver.network, source.address) in self._gateways
+        if not is_gateway or (source.number or 0) not in HAIRPIN_PORTS:
+            return sample
+        return replace(sample, source=replace(source, address=PROXY[version_of(source.address)]))
 
     def _add_endpoints(self, part: Recording) -> None:
         groups, networks = self._groups, self._networks

@@ -18,7 +18,7 @@ from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.publishing import is_routed_out
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.docker import DockerNetwork
+from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
 from plait.model.entities import Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE
 from plait.model.faults import Fault
@@ -52,12 +52,21 @@ class Describer:
         routed: list[ContainerEndpoint] = []
         others: list[ContainerEndpoint] = []
         problems: list[Fault | str] = []
+        foreign: dict[str, bool] = {}
+        """The other drivers' networks by name, and whether each has a gateway."""
+        names = {joined.endpoint_id: name for name, joined in container.network_settings.networks.items()}
         for joined in container.joined:
             docker = await self.networks.find(joined.network_id)
             port = await self.endpoints.port(joined.endpoint_id)
+            if docker is None:
+                foreign[names[joined.endpoint_id]] = bool(joined.gateway or joined.gateway_v6)
+            elif docker.has_docker_gateway and lacks_default_route(container):
+                foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
                 has_egress = await is_routed_out(self.site, docker.project, docker.network, docker.external)
-                (routed if has_egress else others).append(self._endpoint(container, joined, docker, port))
+                (routed if has_egress and not docker.has_docker_gateway else others).append(
+                    self._endpoint(container, joined, docker, port)
+                )
                 if (label := self.networks.ignored_labels.get(docker.id)) is not None:
                     remedy = f"create the network with '--opt {label}=...' instead"
                     problems.append(f"is in a network whose label {label!r} has no effect: {remedy}")
@@ -66,14 +75,27 @@ class Describer:
             ) is not None:
                 problems.append(f"runs without its port, because {reason}: restart it")
         endpoints = (*routed, *others)
-        if endpoints and len(endpoints) == len(container.joined):
+        if endpoints and len(endpoints) == len(container.joined) and not foreign:
             problems += _route_problems(container, has_egress=bool(routed))
+        gateways = (names[each.endpoint_id] for each in container.joined if each.gateway or each.gateway_v6)
+        way_out = next(gateways, GATEWAY_BRIDGE)
+        if endpoints and way_out in foreign and any(each.settings.published for each in members):
+            problems.append(
+                f"answers the clients of {labels.PUBLISH} by {way_out!r}, in vain: publish with -p"
+            )
         if (lost := container.lost_network) and await self.networks.find(self.networks.names.get(lost, lost)):
             problems.append(
                 f"has lost its network: 'docker network connect {lost} {container.title}' adds it again"
             )
         workload = labels.workload_of(container.labels, container.title)
-        record = Container(id=container.id, members=tuple(members), endpoints=endpoints, workload=workload)
+        record = Container(
+            id=container.id,
+            members=tuple(members),
+            endpoints=endpoints,
+            workload=workload,
+            foreign_networks=tuple(sorted(foreign)),
+            has_foreign_egress=any(foreign.values()),
+        )
         return record, problems
 
     async def is_outside(self, container: Inspected) -> bool:

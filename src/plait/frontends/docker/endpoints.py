@@ -38,6 +38,7 @@ from plait.model import addresses, checks
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, OtherNames, Port
 from plait.model.host_address import any_resolver
+from plait.model.host_uplink import DEVICE
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.net.links import LinkUnusable, Route
@@ -221,20 +222,23 @@ class DockerEndpoints:
     async def routes_inside(self, attached: Attached, networks: AbstractSet[str | None]) -> list[Route]:
         """Return routes to all that a network without egress reaches, instead of its default routes.
 
-        Such a network reaches the subnets of its routers and the host's resolver. Docker refuses a second
+        Such a network reaches the subnets of its routers. Docker refuses a second
         route to the same destination, and a route to one of the container's networks: `networks` are the
         Docker networks that the container may have besides (None: any). Raises StoreError, OSError.
         """
         view = self._site.engine.view
-        beside = view.members("ports of namespace", attached.port.namespace or "").values()
-        others = [each for each in beside if isinstance(each, Port) and each.id != attached.port.id]
+        others = self._beside(attached.port)
         known = [has.inside for each in others if (has := interface_config(Lens(view), each)) is not None]
         dockers = [each for each in await self._networks.all() if {None, each.id} & networks]
         taken = [
             *(route.destination for routes in known for route in routes),
             *(pool.prefix for each in dockers for pool in each.pools),
             # Bridges of Docker's own, among others.
-            *(each.prefix for each in await self._site.links.reached() if each.is_on_link),
+            *(
+                each.prefix
+                for each in await self._site.links.reached()
+                if each.is_on_link and each.device != DEVICE
+            ),
         ]
         spans = [span(prefix) for prefix in taken]
         found = [
@@ -242,12 +246,28 @@ class DockerEndpoints:
             for each in attached.config.inside
             if not any(span(each.destination).overlaps(at) for at in spans)
         ]
+        return list({each.destination: each for each in found}.values())
+
+    async def route_to_resolver(self, attached: Attached, *, lacks_egress: bool) -> list[Route]:
+        """Return the route to the host's resolver, if this endpoint is to have it. Raises StoreError.
+
+        A bridge or a VPN may take the default route at any time, so a container's first endpoint has it. So
+        does its first one without egress, by a longer prefix: Docker refuses the same destination twice.
+        """
+        others = self._beside(attached.port)
+        if others and not lacks_egress:
+            return []
         ways_out = [await leads_out(self._site, each.project, each.network) for each in others]
         # One route is enough, and that of IPv4 comes first: a container may have IPv6 turned off.
         for gateway in attached.config.gateways[:1] if all(ways_out) else ():
-            resolver = any_resolver(version=6 if ":" in gateway else 4)
-            found.append(Route(str(ip_network(resolver)), gateway))
-        return list({each.destination: each for each in found}.values())
+            resolver = ip_network(any_resolver(version=6 if ":" in gateway else 4))
+            return [Route(str(resolver if lacks_egress else resolver.supernet()), gateway)]
+        return []
+
+    def _beside(self, port: Port) -> list[Port]:
+        """Return the other ports of a port's container."""
+        beside = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
+        return [each for each in beside if isinstance(each, Port) and each.id != port.id]
 
     async def port(self, endpoint: str) -> Port | None:
         """Return the endpoint's port, if it has one. Raises StoreError."""

@@ -50,6 +50,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import Network, Subnet
+from plait.model.view.records import RoutedSubnet
 from plait.store import keys
 from plait.store.api import StoreUnavailable
 
@@ -185,7 +186,7 @@ class DockerNetworks:
         subnet = await self._named(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
         if wanted.pool:
             prefix = str(checks.prefix(wanted.pool))
-        elif subnet is not None:
+        elif subnet is not None and not self._is_refused(subnet):
             prefix = subnet.prefix
         else:
             used = {*map(prefix_of, taken), *self._proposed}
@@ -199,6 +200,11 @@ class DockerNetworks:
             gateway = subnet.gateway
         length = checks.prefix(prefix).prefixlen
         return GivenPool(id_of(prefix, taken), prefix, "" if gateway is None else f"{gateway}/{length}")
+
+    def _is_refused(self, subnet: Subnet) -> bool:
+        """Whether Docker has refused a subnet's prefix, only because Plait itself routes it on this host."""
+        is_routed = self._site.engine.view.get(RoutedSubnet, subnet.id) is not None
+        return is_routed and subnet.prefix in self._proposed
 
     def release_pool(self, id: str) -> None:
         """Docker has no use for a pool that it got. Raises Invalid for what is no id of ours."""
@@ -247,6 +253,7 @@ class DockerNetworks:
                 is_made=provided.is_new,
                 router=None if requested.router is None else (await intent.routers.get(requested.router)).id,
                 listen=requested.listen,
+                has_docker_gateway=requested.has_docker_gateway,
             )
             self._young.add(docker.id)
             await write_docker(intent.store, docker)
@@ -306,7 +313,7 @@ class DockerNetworks:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""
         dockers = {each.id: each for each in await self.all()} if ids else {}
         for id in ids:
-            if id is None or (docker := dockers.get(id)) is None:
+            if id is None or (docker := dockers.get(id)) is None or docker.has_docker_gateway:
                 return True
             if await leads_out(self._site, docker.project, docker.network, docker.external):
                 return True

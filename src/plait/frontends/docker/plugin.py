@@ -271,9 +271,10 @@ class DockerPlugin(Part):
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
         publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
-        if await self.networks.lead_out(others) and not await self._may_be_way_out(
-            docker, publishes=publishes
-        ):
+        may_be_way_out = docker.has_docker_gateway or await self._may_be_way_out(docker, publishes=publishes)
+        lacks_egress = not may_be_way_out and await self.networks.lead_out(others)
+        routes += tuple(await self.endpoints.route_to_resolver(attached, lacks_egress=lacks_egress))
+        if lacks_egress or docker.has_docker_gateway:
             # Docker has containers leave by the network whose name sorts first, if it has a gateway.
             gateways, routes = (), (*routes, *await self.endpoints.routes_inside(attached, others))
         interface = self.endpoints.interface(attached)
@@ -288,8 +289,8 @@ class DockerPlugin(Part):
                 {"Destination": route.destination, "RouteType": _VIA, "NextHop": route.gateway}
                 for route in routes
             ],
-            # Docker would add a bridge of its own to every container whose network has no gateway.
-            "DisableGatewayService": True,
+            # Docker adds a bridge of its own to every container whose network has no gateway.
+            "DisableGatewayService": not docker.has_docker_gateway,
         }
 
     async def _first_groups(
@@ -329,7 +330,7 @@ class DockerPlugin(Part):
         if request.published:
             docker = await self.networks.get(request.network_id)
             port = await self.endpoints.port(request.endpoint_id)
-            if port is not None:
+            if port is not None and not docker.has_docker_gateway:
                 await publish(self._site, docker, port, request.published)
         return NOTHING
 

@@ -58,7 +58,7 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     """
     choices = [_numbers(docker, binding) for binding in bindings]
     wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
-    if not wanted or docker.is_internal:
+    if not wanted or docker.is_internal or docker.has_docker_gateway:
         return
     external = docker.external or await external_of(site, docker.project, docker.network)
     if external is None:

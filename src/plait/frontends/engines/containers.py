@@ -63,7 +63,8 @@ class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
 class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`members`: the container itself, and then its guests. The first endpoint publishes its labels' ports.
 
-    `workload`: see `Port`. `namespace`: the container is gone when this file is; "" if its engine says so.
+    `workload`, `foreign_networks` and `has_foreign_egress`: see `Port`. `namespace`: the container is gone
+    when this file is; "" if its engine says so.
     """
 
     id: str
@@ -71,6 +72,8 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     endpoints: tuple[ContainerEndpoint, ...] = ()
     workload: str | None = None
     namespace: str = ""
+    foreign_networks: tuple[str, ...] = ()
+    has_foreign_egress: bool = False
 
 
 class NetworkFacts(msgspec.Struct, frozen=True):
@@ -105,6 +108,7 @@ class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
     labelled: frozenset[str]
     is_closed: bool
     published: tuple[PortNumber, ...] = ()
+    routes: frozenset[str] = frozenset()
 
 
 class BackendPlan(msgspec.Struct, frozen=True):
@@ -201,4 +205,5 @@ def _filtered(
         groups=frozenset(labelled | network.groups_naming(container.workload)),
         labelled=frozenset(labelled),
         is_closed=bool(reason),
+        routes=frozenset(each for member in (options, *container.members) for each in member.settings.routes),
     )

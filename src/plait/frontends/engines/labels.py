@@ -5,6 +5,7 @@ plait.health=http:/healthz       the health check of its service
 plait.groups=servers,monitored   its security groups; plait.group is the same
 plait.domains=*.example.com:443  its only egress; plait.domain is the same
 plait.publish=8080:80            external port 8080 is forwarded to its service, or to it alone
+plait.routes=10.8.0.0/24         it forwards packets from these addresses, as a VPN does
 
 A feature may add a label of its own, whose text only that feature reads.
 """
@@ -28,13 +29,14 @@ from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
+ROUTES = "plait.routes"
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
 OF_FEATURES = {each.label: each.name for each in features.FEATURES if each.label}
 OPTIONS = {
     f"{each.label}.{option}": each.label for each in features.FEATURES for option in each.label_options
 }
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, *OF_FEATURES, *OPTIONS)
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
 _COMPOSE = "com.docker.compose."
 
@@ -59,6 +61,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     options: tuple[tuple[str, str], ...] = ()
     exposed: tuple[int, ...] = ()
     workload: str | None = None
+    routes: tuple[str, ...] = ()
 
 
 Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
@@ -114,7 +117,8 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
     return any(
-        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, *OF_FEATURES, *OPTIONS) for name in labels
+        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, *OF_FEATURES, *OPTIONS)
+        for name in labels
     )
 
 
@@ -177,11 +181,18 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
             groups=groups,
             domains=read_domains(labels),
             published=tuple(parse_number(each) for each in _listed(labels.get(PUBLISH, ""))),
+            routes=_routes(labels[ROUTES]) if ROUTES in labels else (),
             of_features=tuple((name, labels[name]) for name in OF_FEATURES if name in labels),
             options=tuple((name, labels[name]) for name in OPTIONS if name in labels),
         )
     except Invalid as error:
         raise Invalid(f"labels can't be followed: {error}") from None
+
+
+def _routes(text: str) -> tuple[str, ...]:
+    if not _listed(text):
+        raise Invalid(f"label {ROUTES} is empty: name prefixes like 10.8.0.0/24, or 0.0.0.0/0 for all")
+    return tuple(str(checks.prefix(each)) for each in _listed(text))
 
 
 def _listed(text: str) -> list[str]:

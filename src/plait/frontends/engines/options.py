@@ -26,7 +26,8 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     `network`: the name in Plait, by which hosts agree. `router` joins it with others; `external` is the
     network for its egress, and the one on which containers' ports are published. Its containers are in
     `groups`. Rates are (kbit/s, kbit of burst), of each container. `domain` is appended to containers' names,
-    besides Plait's. `listen`: the host's address for ports that are published without one.
+    besides Plait's. `listen`: the host's address for ports that are published without one. `metadata`: see
+    `Network.reaches_metadata`. `has_docker_gateway`: see `DockerNetwork`.
     """
 
     network: str | None = None
@@ -42,6 +43,8 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     dscp: int | None = None
     domain: str | None = None
     listen: str = ""
+    metadata: bool | None = None
+    has_docker_gateway: bool = False
 
     @property
     def limits(self) -> QosChange:
@@ -57,6 +60,18 @@ def _number(text: str) -> int:
     if not text.isascii() or not text.isdigit() or len(text) > 9:
         raise Invalid("write a number")
     return int(text)
+
+
+def _boolean(text: str) -> bool:
+    if text.lower() not in (*_TRUE, *_FALSE):
+        raise Invalid("choose true or false")
+    return text.lower() in _TRUE
+
+
+def _is_docker(text: str) -> bool:
+    if text not in ("plait", "docker"):
+        raise Invalid("choose plait or docker; --gateway sets the address")
+    return text == "docker"
 
 
 def _transport(text: str) -> TransportChoice:
@@ -98,6 +113,8 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.egress": ("egress", spelling.rate),
     "plait.dscp": ("dscp", spelling.dscp),
     "plait.domain": ("domain", spelling.domain),
+    "plait.metadata": ("metadata", _boolean),
+    "plait.gateway": ("has_docker_gateway", _is_docker),
     f"{_BRIDGES}host_binding_ipv4": ("listen", _listen),
 }
 _TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
@@ -156,4 +173,9 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             )
         # Groups may be named by both spellings of the option at once: all of them filter.
         wanted[field] = (*wanted.get(field, ()), *parsed) if field == "groups" else parsed
+    if wanted.get("has_docker_gateway") and (wanted.get("listen") or "external" in wanted):
+        raise Invalid(
+            "with plait.gateway=docker, Docker publishes the ports: leave out plait.external and "
+            "host_binding_ipv4, and write '-p ADDRESS:PORT:PORT'"
+        )
     return NetworkOptions(**wanted)

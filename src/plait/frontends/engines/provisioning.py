@@ -94,6 +94,10 @@ async def provide(
         raise Invalid(
             "an internal network has no egress: leave out --internal, or plait.router and plait.external"
         )
+    if is_internal and (options.metadata or options.has_docker_gateway):
+        raise Invalid(
+            "an internal network has no egress: leave out --internal, or plait.metadata and plait.gateway"
+        )
     for _ in range(ATTEMPTS - 1):
         with suppress(Stale):
             return await _provide(intent, name, options, asked, is_internal, keep)
@@ -141,6 +145,7 @@ async def network_for(
     try:
         network = await intent.networks.get(name)
     except NotFound:
+        uplink = await find_host_uplink(intent.store)
         try:
             network = await intent.networks.create(
                 name,
@@ -149,6 +154,8 @@ async def network_for(
                 mtu_bytes=options.mtu_bytes,
                 vni=options.vni,
                 is_internal=is_internal,
+                is_host_routed=uplink is not None and uplink.is_host_routed,
+                reaches_metadata=bool(options.metadata),
             )
         except Taken as taken:
             # By another host that was faster; or it is the VNI.
@@ -170,6 +177,12 @@ async def network_for(
                 f"network {name!r} is there already, and its {option} is {has}, not {wanted}",
                 f"leave out plait.{option}, or choose another plait.network",
             )
+    if options.metadata not in (None, network.reaches_metadata):
+        flag = "--metadata" if options.metadata else "--no-metadata"
+        raise IntentError(
+            f"network {name!r} is there already, with another value of plait.metadata",
+            f"leave out the option, or run 'plait host-uplink set {name} {flag}'",
+        )
     if options.limits.of(network.qos) != network.qos:
         raise Stale(
             f"network {name!r} is there already, with other limits",

@@ -35,8 +35,9 @@ from plait.frontends.http import HttpError
 from plait.intent import IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.ports.port_spec import PortSettings
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.entities import Port
+from plait.model.entities import AddressPair, Port
 from plait.model.faults import Fault
 from plait.model.policy import CLOSED, Group
 from plait.retry import Retry
@@ -47,6 +48,7 @@ log = structlog.get_logger("plait.containers")
 
 _COMPONENT = "containers"
 _NOTES = "container"
+_MIXED = "foreign networks of"
 _AT_ONCE = 8
 
 
@@ -102,6 +104,7 @@ class ContainerReconciler(Part):
         self.report(id, "replica", ())
         self.report(id, "store", ())
         self._site.engine.faults.clear(f"labels of {id}")
+        self._site.engine.faults.clear(f"{_MIXED} {id}")
 
     def forget_port(self, port: str) -> None:
         """Drop an endpoint that its engine has removed."""
@@ -134,6 +137,18 @@ class ContainerReconciler(Part):
         self._records.note(_NOTES, container.id, container)
         return tracked
 
+    def _warn_if_partly_filtered(self, container: Container) -> None:
+        ports = filter(None, (self._records.port(each.port) for each in container.endpoints))
+        faults = [
+            fault_kinds.PARTLY_FILTERED(
+                container=port.container_name or port.name,
+                networks=", ".join(map(repr, port.foreign_networks)),
+            )
+            for port in ports
+            if port.groups and port.foreign_networks
+        ]
+        self._site.engine.faults.set(f"{_MIXED} {container.id}", *faults[:1])
+
     # -- the replica
 
     async def _apply(self, tracked: _Tracked, *, may_rename: bool = False) -> Refusals:
@@ -160,7 +175,9 @@ class ContainerReconciler(Part):
                         wanted = replace(wanted, ports=tuple(closed), backends=())
             for port in wanted.ports:
                 with refusals.noted(owner):
-                    await self._set_names(port, container.workload, may_rename=may_rename)
+                    await self._set_names(port, container, may_rename=may_rename)
+                with refusals.noted(owner):
+                    await self._set_routes(port, tracked.plan)
             # A published port leaves its former endpoint before it comes to the first one.
             for port in reversed(wanted.ports):
                 with refusals.noted(owner):
@@ -190,7 +207,16 @@ class ContainerReconciler(Part):
             self._own.lose(port, "its filter is unknown, and the store was unavailable to close it")
         return reason
 
-    async def _set_names(self, wanted: PortPlan, workload: str | None, *, may_rename: bool) -> None:
+    async def _set_routes(self, wanted: PortPlan, before: ContainerPlan) -> None:
+        """Let a port send from the prefixes of its labels, besides the address pairs of an operator."""
+        port = port_of(self._site, wanted.endpoint)
+        former = {AddressPair(each) for plan in before.ports for each in plan.routes}
+        pairs = set(port.address_pairs) - former | set(map(AddressPair, wanted.routes))
+        if pairs != set(port.address_pairs):
+            ordered = tuple(sorted(pairs, key=lambda each: each.prefix))
+            await self._own.intent(port.project).ports.set(port.id, address_pairs=ordered)
+
+    async def _set_names(self, wanted: PortPlan, container: Container, *, may_rename: bool) -> None:
         """The first alias is also the port's name, if no other port of the project has it.
 
         Only the store knows that, so the name is tried once for each change of the container.
@@ -200,7 +226,14 @@ class ContainerReconciler(Part):
         if aliases is None:
             return
         labelled = tuple(sorted(wanted.labelled.union(port.labelled)))
-        settings = PortSettings(aliases=aliases, workload=workload, labelled=labelled)
+        settings = PortSettings(
+            aliases=aliases,
+            workload=container.workload,
+            labelled=labelled,
+            foreign_networks=container.foreign_networks,
+            has_foreign_egress=container.has_foreign_egress,
+            is_secondary=wanted.endpoint != container.endpoints[0],
+        )
         if aliases and port.name != aliases[0] and (may_rename or not port.aliases):
             with suppress(Taken, Invalid):
                 await ports.set(port.id, **settings | {"name": aliases[0]})
@@ -245,6 +278,7 @@ class ContainerReconciler(Part):
         """Report the outcome of a step, unless the container has changed or ended meanwhile."""
         if self._tracked.get(applied.id) is tracked and tracked.container == applied:
             self.report(applied.id, step, problems)
+            self._warn_if_partly_filtered(applied)
         if problems:
             self._retry_later(applied.id)
 
@@ -300,7 +334,7 @@ class ContainerReconciler(Part):
 
     def _records_changed(self, changed: Collection[str]) -> None:
         """Reconcile the containers that a group names now, whose service has changed, or that lost a port."""
-        records, ports = self._records, set[str]()
+        records, ports, mixed = self._records, set[str](), set[str]()
         for key in changed:
             match key.removeprefix(keys.ROOT).split("/"):
                 case ["bound", _, id]:
@@ -308,12 +342,16 @@ class ContainerReconciler(Part):
                     port = records.find(Port, key)
                     if port is None or (key in records.pending and self._is_closed(port)):
                         ports.add(id)
+                    elif port.foreign_networks:
+                        mixed.add(id)
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
                 case ["group", id, "info"] if (group := records.find(Group, key)) is not None:
                     named = (t for t in self._tracked.values() if t.container.workload in group.containers)
                     ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
-        for id, container in self.containers.items() if ports else ():
+        for id, container in self.containers.items() if ports or mixed else ():
+            if any(endpoint.port in mixed for endpoint in container.endpoints):
+                self._warn_if_partly_filtered(container)
             if any(endpoint.port in ports for endpoint in container.endpoints):
                 self._reconcile_later(id)
 

@@ -36,10 +36,12 @@ from plait.model.view.records import (
     PeerPorts,
     PeerStates,
     RemotePrefix,
+    RoutedSubnet,
     Subscription,
     Tunnels,
     Uplinks,
 )
+from plait.model.view.routed_subnets import candidates, is_routed_by
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.model.view.view import DIRECT, View
 from plait.reach.records import Records
@@ -212,6 +214,9 @@ class Stored:
         numbered = enumerate(sorted(collectors(view)), FIRST_COLLECTOR)
         view.apply([Change(CollectorPorts, "", CollectorPorts(tuple((each, at) for at, each in numbered)))])
         dirty |= view.apply([Change(PeerPorts, "", self._watched(view, states))])
+        for subnet in candidates(view):
+            if is_routed_by(self.hosts.get(host), self.networks.get(subnet.network), subnet.id):
+                view.apply([Change(RoutedSubnet, subnet.id, subnet)])
         view.apply(renumber(view, dirty))
         return view
 

@@ -50,6 +50,9 @@ class PortSettings(TypedDict, total=False):
     other_names: OtherNames
     workload: str | None
     labelled: tuple[str, ...]
+    foreign_networks: tuple[str, ...]
+    has_foreign_egress: bool
+    is_secondary: bool
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -95,6 +98,9 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     workload: str | None = None
     labelled: tuple[str, ...] = ()
     pod: str | None = None
+    foreign_networks: tuple[str, ...] = ()
+    has_foreign_egress: bool = False
+    is_secondary: bool = False
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -176,5 +182,8 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "workload": checks.workload,
     "labelled": None,
     "pod": None,
+    "is_secondary": None,
+    "foreign_networks": None,
+    "has_foreign_egress": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

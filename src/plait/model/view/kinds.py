@@ -31,6 +31,7 @@ from plait.model.view.records import (
     PeerPorts,
     PeerStates,
     RemotePrefix,
+    RoutedSubnet,
     Subscription,
     Throttle,
     Tunnels,
@@ -238,6 +239,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     # The agent's own state.
     Number: ViewKind("number", "number", _by("numbers", "space"), is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
+    RoutedSubnet: ViewKind("routed subnet", "routed-subnet", is_own=True),
     Throttle: ViewKind("restraint", "restraint", is_own=True),
     OnDemandNetwork: ViewKind("asking", "asking", _of_asking),
     Observed: ViewKind("observed"),

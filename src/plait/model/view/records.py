@@ -43,6 +43,7 @@ _CoreKey = Literal[
     "question",
     "restraint",
     "remote prefix",
+    "routed subnet",
     "router",
     "rule",
     "service",
@@ -210,6 +211,20 @@ class Uplinks(msgspec.Struct, frozen=True):
         """Return the uplink port to a network."""
         segment = self.segment(network)
         return None if segment is None else dict(self.ofports).get(segment)
+
+
+class RoutedSubnet(msgspec.Struct, frozen=True, gc=False):
+    """A subnet that this host's kernel routes into the switch, and whose `gateway` address it has.
+
+    `uplink`: the id of the host uplink. `router_mac` None: the network is internal, so it only answers.
+    """
+
+    id: str
+    network: str
+    prefix: str
+    gateway: str
+    uplink: str
+    router_mac: str | None
 
 
 class PeerPorts(msgspec.Struct, frozen=True):

@@ -45,13 +45,13 @@ def open_all() -> None:
                 raise NamespaceUnusable(
                     f"chain '{_name(chain)}' drops the packets of {DEVICE}: accept them in that firewall"
                 )
-    open_legacy()
+    _open_legacy()
     if any(each["table"] == _FIREWALLD for each in chains) and not _is_in_a_zone():
         run("firewall-cmd", _ZONE, f"--change-interface={DEVICE}")
 
 
-def open_legacy() -> None:
-    """Add the missing rules of iptables-legacy, which sends no notifications. Raises NamespaceUnusable."""
+def _open_legacy() -> None:
+    """Add the missing rules of iptables-legacy. Raises NamespaceUnusable."""
     for command in _legacy_commands():
         policy, *rules = output(*command, "-S", "FORWARD").splitlines()
         reached = list(takewhile(lambda rule: not _LEGACY_REFUSAL.match(rule), rules))

@@ -2,23 +2,28 @@
 
     br-int -- plait-uplink ==== plait-host -- the host's routes
 
-The host gets single addresses and routes, so that no prefix of a VPN is shadowed. Only missing parts are
-made, because each change of a link costs the userspace datapath packets.
+The host gets single addresses and routes of the link, so that no prefix of a VPN is shadowed, and the gateway
+and the prefix of each routed subnet. Only missing parts are made, because each change of a link costs the
+userspace datapath packets. No process is started while the link is up.
 """
 
 import json
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from plait.model import host_uplink
 from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
-from plait.net import links
+from plait.model.topology import span
+from plait.model.view.records import RoutedSubnet
+from plait.net import links, routing
 from plait.net.namespaces import batch, output
 from plait.net.netlink_messages import join
 from plait.net.offloads import checksum_offload_off
+from plait.net.routing import Address, DeviceRoute
 
-DEVICE, TO_SWITCH = "plait-host", "plait-uplink"
+DEVICE, TO_SWITCH = host_uplink.DEVICE, "plait-uplink"
 SYSCTL = Path("/proc/sys/net")
 _SETTINGS = {
     # Clients on loopback reach published ports. Routers of the switch drop packets to 127.0.0.0/8.
@@ -30,6 +35,9 @@ _SETTINGS = {
     "ipv6/conf/{}/disable_ipv6": "0",
 }
 _SMALLEST_MTU_BYTES = {4: 576, 6: 1280}
+_USUAL_METRIC = {4: 0, 6: 1024}
+_SUBNET_METRIC = 20_000
+"""Another program can add a route to the same prefix, and that route wins."""
 _MOST_ADDRESSES = 4
 _LINKS_AND_ADDRESSES = 1, 5, 7, 9, 11, 24, 25
 """RTNLGRP_LINK, and IFADDR, ROUTE and NETCONF of both IP versions."""
@@ -40,8 +48,15 @@ def versions() -> tuple[int, ...]:
     return (4, 6) if (SYSCTL / "ipv6").exists() else (4,)
 
 
-def ensure(owner: str, exits: Mapping[int, str], *, mtu_bytes: int, is_userspace: bool) -> None:
-    """Create the link, and routes to the switch's SNAT addresses. Raises LinkUnusable, NamespaceUnusable.
+def ensure(
+    owner: str,
+    exits: Mapping[int, str],
+    routed: Collection[RoutedSubnet] = (),
+    *,
+    mtu_bytes: int,
+    is_userspace: bool,
+) -> None:
+    """Create the link, its addresses and its routes. Raises LinkUnusable, NamespaceUnusable, OSError.
 
     The routes have the MTU of the endpoints, so that the kernel fragments, which Open vSwitch can't.
     """
@@ -53,8 +68,11 @@ def ensure(owner: str, exits: Mapping[int, str], *, mtu_bytes: int, is_userspace
         path = SYSCTL / setting.format(DEVICE)
         if path.exists() and path.read_text().strip() != value:
             path.write_text(value)
-    if missing := [*_missing_parts(), *_missing_routes(exits, mtu_bytes)]:
+    if missing := list(_missing_settings()):
         batch(*missing)
+    device = socket.if_nametoindex(DEVICE)
+    _keep_addresses(device, routed)
+    _keep_routes(device, exits, routed, mtu_bytes)
 
 
 def belongs_to(owner: str) -> bool:
@@ -62,50 +80,74 @@ def belongs_to(owner: str) -> bool:
     return links.exists(TO_SWITCH) and links.aliases(TO_SWITCH).get(TO_SWITCH) == owner
 
 
-def _missing_parts() -> Iterator[str]:
-    """Yield the commands of ip(8) for the missing settings and addresses."""
-    shown = {each["ifname"]: each for name in (DEVICE, TO_SWITCH) for each in ip("address", "show", name)}
-    if shown[DEVICE]["address"] != GATEWAY_MAC:
+def _missing_settings() -> Iterator[str]:
+    """Yield the commands of ip(8) for the missing settings."""
+    if links.mac(DEVICE) != GATEWAY_MAC:
         yield f"link set {DEVICE} address {GATEWAY_MAC}"
-    yield from (f"link set {name} up" for name, each in shown.items() if "UP" not in each["flags"])
-    present = {each["local"] for each in shown[DEVICE]["addr_info"]}
-    for version in versions():
-        # With these flags the host never chooses them as the source of its own connections.
-        flags = "scope link" if version == 4 else "nodad preferred_lft 0"
-        for address in {GATEWAY[version], PROXY[version]} - present:
-            yield f"address replace {address} dev {DEVICE} {flags}"
+    for name in (DEVICE, TO_SWITCH):
+        if (state := links.state(name)) is None or not state.is_up:
+            yield f"link set {name} up"
 
 
-def _missing_routes(exits: Mapping[int, str], mtu_bytes: int) -> Iterator[str]:
-    for version, address in exits.items():
-        wanted = max(mtu_bytes, _SMALLEST_MTU_BYTES[version])
-        routes = ip(f"-{version}", "route", "show", address, "dev", DEVICE)
-        if all(metric.get("mtu") != wanted for each in routes for metric in each.get("metrics", ())):
-            yield f"route replace {address} dev {DEVICE} mtu lock {wanted}"
+def _keep_addresses(device: int, routed: Collection[RoutedSubnet]) -> None:
+    of_link = (each[version] for version in versions() for each in (GATEWAY, PROXY))
+    wanted = [Address(device, each, span(each).bits) for each in of_link]
+    wanted += (Address(device, each.gateway, span(each.prefix).bits) for each in routed)
+    present = {Address(*each[:3]) for each in routing.addresses() if each.device == device}
+    for each in present.difference(wanted):
+        if not each.address.startswith("fe80:"):
+            routing.remove_address(each)
+    for each in wanted:
+        if each not in present:
+            routing.add_address(each)
+
+
+def _keep_routes(
+    device: int, exits: Mapping[int, str], routed: Collection[RoutedSubnet], mtu_bytes: int
+) -> None:
+    mtus = {version: max(mtu_bytes, smallest) for version, smallest in _SMALLEST_MTU_BYTES.items()}
+    wanted = {
+        DeviceRoute(device, f"{address}/{span(address).bits}", _USUAL_METRIC[version], mtus[version])
+        for version, address in exits.items()
+    }
+    for each in routed:
+        version = span(each.prefix).version
+        wanted.add(DeviceRoute(device, each.prefix, _SUBNET_METRIC, mtus[version], each.gateway))
+    present = {each for each in routing.routes() if each.device == device}
+    for route in wanted - present:
+        routing.add_route(route)
+    for route in present - wanted:
+        if route.metric == _SUBNET_METRIC and all(route.prefix != each.prefix for each in routed):
+            routing.remove_route(route)
+
+
+def reached_otherwise() -> list[str]:
+    """Return the host's addresses and routes on other devices, without default routes. Raises OSError."""
+    return [each.prefix for each in links.in_any_table() if each.device != DEVICE]
 
 
 def default_devices() -> set[str]:
-    """Return the devices that have a default route. Raises NamespaceUnusable."""
-    routes = [each for version in versions() for each in ip(f"-{version}", "route", "show", "default")]
-    return {hop["dev"] for each in routes for hop in each.get("nexthops", (each,)) if "dev" in hop}
+    """Return the devices that have a default route. Raises OSError."""
+    return set(_default_devices())
+
+
+def _default_devices() -> dict[str, int]:
+    indexes = {each.device for each in routing.routes() if each.prefix.endswith("/0")}
+    return {name: index for index, name in socket.if_nameindex() if index in indexes}
 
 
 def public_addresses() -> tuple[str, ...]:
-    """Return the permanent addresses of the devices with a default route. Raises NamespaceUnusable."""
-    shown = [each for name in sorted(default_devices()) for each in ip("address", "show", name)]
-    found = [
-        each["local"]
-        for device in shown
-        for each in device["addr_info"]
-        if each.get("scope") == "global" and not each.get("temporary")
-    ]
+    """Return the permanent addresses of the devices with a default route. Raises OSError."""
+    lasting = [each for each in routing.addresses() if each.is_lasting]
+    devices = sorted(_default_devices().items())
+    found = [each.address for _, index in devices for each in lasting if each.device == index]
     of_version = ([each for each in found if (":" in each) == is_v6] for is_v6 in (False, True))
     return tuple(each for addresses in of_version for each in addresses[:_MOST_ADDRESSES])
 
 
 def own_addresses() -> set[str]:
-    """Return all addresses of this host. Raises NamespaceUnusable."""
-    return {each["local"] for device in ip("address", "show") for each in device["addr_info"]}
+    """Return all addresses of this host. Raises OSError."""
+    return {each.address for each in routing.addresses()}
 
 
 def subscribe() -> socket.socket:

@@ -1,8 +1,10 @@
 """The host uplink's table of nftables, as text. Pure.
 
-    to a published port of the host   DNAT to the switch's address; the client's address stays
+    to a published port of the host   DNAT to a routed endpoint, or to the switch; the source stays
     from the switch                   masquerade, by whichever route the host has
-    back into the switch              SNAT to GATEWAY from loopback, to PROXY from the host's own endpoints
+    back into the switch              SNAT to the gateway from loopback, to PROXY from the host's endpoints
+
+No rule names a routed subnet, so only a container with published ports changes the table.
 
 Other programs' firewalls accept everything of the link (`firewalls.py`), so this table does the dropping.
 Source: nft(8).
@@ -11,17 +13,21 @@ Source: nft(8).
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
+from typing import NamedTuple
 
+from plait.flows.alias import FIRST_CHECK_PORT
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import (
     EVERY_ADDRESS,
     GATEWAY,
+    HAIRPIN_PORTS,
     PROXY,
     SUBNETS,
     Listener,
     version_of,
 )
 from plait.model.policy import Protocol
+from plait.model.topology import span
 from plait.net.conntrack import Connection
 from plait.net.host_uplink.link import DEVICE
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
@@ -32,18 +38,35 @@ HOST_NETWORKS = "to-*"
 _IP = {4: "ip", 6: "ip6"}
 _PROTOCOLS = {PROTO_TCP: Protocol.TCP, PROTO_UDP: Protocol.UDP}
 _IN, _OUT = f'iifname "{DEVICE}"', f'oifname "{DEVICE}"'
+_WITH_PORTS = "meta l4proto { tcp, udp }"
+_HAIRPIN_PORTS = f"{HAIRPIN_PORTS[0]}-{HAIRPIN_PORTS[-1]}"
+_OWN_PORTS = f"{HAIRPIN_PORTS.stop}-{FIRST_CHECK_PORT - 1}"
+"""The source ports of the host as a gateway. The switch takes replies to higher ones for health checks."""
+
+
+class Target(NamedTuple):
+    """The address and port behind a published port, and the host's address that loopback clients get.
+
+    If a routed endpoint `is_unfiltered`, the host's routed endpoints get that address, too, as on a bridge.
+    Security groups have to tell them from the host.
+    """
+
+    address: str
+    number: int
+    gateway: str
+    is_unfiltered: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ruleset:
-    """`exits`: the switch's SNAT addresses by IP version. `published`: its port for each of the host's.
+    """`exits`: the switch's SNAT addresses by IP version. `published`: the target of each port.
 
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
     `guarded`: see `forwarding.py`. `docker_dns`: see `docker_dns.py`.
     """
 
     exits: Mapping[int, str]
-    published: Mapping[Listener, int] = field(default_factory=dict)
+    published: Mapping[Listener, Target] = field(default_factory=dict)
     tunnel_ports: tuple[int, ...] = ()
     mesh: str | None = None
     closed_devices: tuple[str, ...] = ()
@@ -68,37 +91,49 @@ class Ruleset:
         )
         return f"add table {TABLE}\nflush table {TABLE}\ntable {TABLE} {{\n{body}}}\n"
 
-    def is_stale(self, connection: Connection, own: set[str]) -> bool:
-        """Return whether a connection has another translation than these rules give. `own`: the host's.
+    def is_stale(self, connection: Connection, own: set[str], routed: Iterable[str] = ()) -> bool:
+        """Return whether a connection has another translation than these rules give.
 
+        `own`: the host's addresses. `routed`: the prefixes that are routed into the switch, or just were.
         The kernel decides by a connection's first packet, and a UDP client that keeps sending never has
         another first one.
         """
-        exit = self.exits.get(version_of(connection.source))
-        is_to_host = connection.destination in own or ip_address(connection.destination).is_loopback
-        if not is_to_host:
-            return connection.source == exit == connection.reply_destination
-        protocol = _PROTOCOLS.get(connection.protocol)
-        addresses = (connection.destination, EVERY_ADDRESS[version_of(connection.destination)])
-        is_published = protocol is not None and any(
-            Listener(protocol, each, connection.destination_port) in self.published for each in addresses
-        )
-        if connection.reply_source == exit:
-            return not is_published
-        return is_published and protocol is Protocol.UDP and connection.destination != "::1"
+        version, protocol = version_of(connection.source), _PROTOCOLS.get(connection.protocol)
+        exit = self.exits.get(version)
+
+        def is_inside(address: str) -> bool:
+            is_routed = address not in own and any(span(each).covers(span(address)) for each in routed)
+            return address == exit or is_routed
+
+        def target_at(address: str, number: int) -> Target | None:
+            addresses = address, EVERY_ADDRESS[version]
+            found = (self.published.get(Listener(protocol, each, number)) for each in addresses if protocol)
+            return next(filter(None, found), None)
+
+        if connection.destination not in own and not ip_address(connection.destination).is_loopback:
+            if connection.source == connection.reply_destination:
+                return is_inside(connection.source)
+            # A server that has sent from its published port would keep that peer from its successor.
+            target = target_at(connection.reply_destination, connection.reply_destination_port)
+            is_replaced = target is not None and target.address not in (exit, connection.source)
+            return protocol is Protocol.UDP and is_replaced and is_inside(connection.source)
+        target = target_at(connection.destination, connection.destination_port)
+        if connection.reply_source != connection.destination and is_inside(connection.reply_source):
+            return target is None or connection.reply_source not in (exit, target.address)
+        return target is not None and protocol is Protocol.UDP and connection.destination != "::1"
 
     def _published(self) -> Iterator[str]:
-        ports: dict[tuple[str, Protocol, int | None], list[int]] = {}
-        for at, number in sorted(self.published.items()):
-            other = None if number == at.number else number
-            ports.setdefault((at.address, at.protocol, other), []).append(at.number)
-        for (address, protocol, other), numbers in ports.items():
+        ports: dict[tuple[str, Protocol, str], list[int]] = {}
+        for at, (inside, number, *_) in sorted(self.published.items()):
+            with_port = f"[{inside}]:{number}" if ":" in inside else f"{inside}:{number}"
+            target = inside if number == at.number else with_port
+            ports.setdefault((at.address, at.protocol, target), []).append(at.number)
+        for (address, protocol, target), numbers in ports.items():
             version = version_of(address)
-            ip, exit = _IP[version], self.exits[version]
+            ip = _IP[version]
             to = (
                 f"meta nfproto ipv{version}" if address == EVERY_ADDRESS[version] else f"{ip} daddr {address}"
             )
-            target = exit if other is None else f"{exit}:{other}" if version == 4 else f"[{exit}]:{other}"
             yield f"{to} {protocol} dport {_set(numbers)} dnat {ip} to {target}"
 
     def _docker_dns(self) -> Iterator[str]:
@@ -109,11 +144,20 @@ class Ruleset:
             yield f'{query} oifname != "{HOST_NETWORKS}" dnat ip to {self.docker_dns}'
 
     def _sources(self) -> Iterator[str]:
-        yield f"{_OUT} ip saddr 127.0.0.0/8 snat ip to {GATEWAY[4]}"
-        for version, exit in self.exits.items():
-            ip = _IP[version]
-            yield f"{_OUT} {ip} saddr {exit} snat {ip} to {PROXY[version]}"
-            yield f"{ip} saddr {exit} masquerade"
+        loopback = f"{_OUT} ip saddr 127.0.0.0/8"
+        for to in sorted({each._replace(number=0) for each in self.published.values()}):
+            version = version_of(to.address)
+            ip, gateway = _IP[version], to.gateway if version == 4 else f"[{to.gateway}]"
+            as_gateway = f"{ip} daddr {to.address} {_WITH_PORTS} snat {ip} to {gateway}"
+            if version == 4 and to.gateway != GATEWAY[4]:
+                yield f"{loopback} {as_gateway}:{_OWN_PORTS}"
+            if to.is_unfiltered:
+                yield f"{_OUT} {_IN} {ip} saddr != {SUBNETS[version]} {as_gateway}:{_HAIRPIN_PORTS}"
+        yield f"{loopback} snat ip to {GATEWAY[4]}"
+        for version in self.exits:
+            yield f"{_OUT} {_IN} meta nfproto ipv{version} snat {_IP[version]} to {PROXY[version]}"
+        yield f"{_IN} masquerade"
+        yield f"{_OUT} meta iif 0 {_WITH_PORTS} th sport >= {FIRST_CHECK_PORT} snat to :{_OWN_PORTS}"
 
     def _egress(self) -> Iterator[str]:
         # Every packet of the host meets these rules, so each begins with the match that fails soonest.
@@ -125,9 +169,13 @@ class Ruleset:
             yield f"ip daddr {self.mesh} {opening} drop"
 
     def _forward(self) -> Iterator[str]:
+        # A namespace inside an endpoint may not know the MTU, and a server may never get the ICMP error.
+        for way in (_IN, _OUT):
+            yield f"tcp flags & syn == syn {way} tcp option maxseg size set rt mtu"
         yield "ct state established,related accept"
         # Only the host may have the addresses of the link. The kernel checks that for IPv4 alone.
         yield f'{_OUT} iifname != "{DEVICE}" ip6 saddr {_set((SUBNETS[6], PROXY[6]))} drop'
+        yield f"{_OUT} meta nfproto ipv6 fib saddr type local drop"
         yield "ct status dnat accept"
         yield f"{_OUT} drop"
         yield f"{_IN} ct state invalid drop"  # It would leave untranslated.

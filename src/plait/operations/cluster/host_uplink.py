@@ -3,8 +3,9 @@
 from typing import TypedDict
 
 import click
+from msgspec import UNSET
 
-from plait.intent import Intent, egress
+from plait.intent import Intent, IntentError, egress
 from plait.intent.external import reserved_ports
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
@@ -12,6 +13,7 @@ from plait.model import spelling
 from plait.model.entities import Network
 from plait.model.external import ReservedPorts
 from plait.model.host_uplink import ABILITY
+from plait.model.view.routed_subnets import is_routed_by
 from plait.operations.operation import Context, Operations, names_of
 from plait.operations.results import Result, detailed
 
@@ -21,6 +23,9 @@ class HostUplinkRow(TypedDict):
 
     `hosts_without`: the live hosts that do not support it, because they have no agent or an older one.
     `reserved_ports`, `reserved_loopback`: what members of projects may not publish.
+    `routed`: the networks whose addresses hosts see, except as in `translated` ("NETWORK on HOST").
+    `routed_by_default`: for new networks of Docker and podman. `metadata`: the networks that reach the
+    cloud's metadata service.
     """
 
     enabled: bool
@@ -28,6 +33,10 @@ class HostUplinkRow(TypedDict):
     hosts_without: list[str]
     reserved_ports: list[str]
     reserved_loopback: bool
+    routed_by_default: bool
+    routed: list[str]
+    translated: list[str]
+    metadata: list[str]
 
 
 _networks = click.argument("networks", metavar="[NETWORK]...", nargs=-1, shell_complete=names_of("network"))
@@ -118,6 +127,51 @@ async def reserve(
     return detailed(await _row(context.intent))
 
 
+@host_uplink.operation("set", "plait host-uplink set --routed", "plait host-uplink set web --metadata")
+@_networks
+@click.option(
+    "--routed/--no-routed",
+    default=None,
+    help="Whether each host sees its endpoints' own addresses and is their gateway, as on Docker's bridge.",
+)
+@click.option(
+    "--metadata/--no-metadata",
+    default=None,
+    help="Whether endpoints reach the cloud's metadata service, which has the host's credentials.",
+)
+async def set_(
+    context: Context, networks: tuple[str, ...], routed: bool | None, metadata: bool | None
+) -> Result[HostUplinkRow]:
+    """Change how these NETWORKs use the host uplink.
+
+    Without a NETWORK, change the networks of Docker and podman in all projects, and the default for new ones.
+    """
+    if routed is None and metadata is None:
+        raise click.UsageError("nothing to change: give --routed, --metadata, or one of their opposites")
+    if metadata is not None and not networks:
+        raise click.UsageError("the metadata service is allowed for each network: name a NETWORK")
+    intent = context.intent
+    if (uplink := await find_host_uplink(intent.store)) is None:
+        raise IntentError("the host uplink is off", "run 'plait host-uplink enable' first")
+    chosen = [await intent.networks.get(each) for each in networks]
+    connected = {each.id for each in await _connected(intent, uplink)}
+    for each in chosen:
+        if metadata and each.is_internal:
+            raise IntentError(f"network {each.name!r} is internal", "leave it out")
+        if (routed or metadata) and not each.is_internal and each.id not in connected:
+            remedy = f"run 'plait host-uplink enable {each.name}' first"
+            raise IntentError(f"network {each.name!r} does not use the host uplink", remedy)
+    for each in chosen:
+        await intent.networks.set(
+            each.id,
+            is_host_routed=UNSET if routed is None else routed,
+            reaches_metadata=UNSET if metadata is None else metadata,
+        )
+    if not chosen:
+        await egress.route_engines_networks(intent.store, uplink, is_host_routed=bool(routed))
+    return detailed(await _row(intent))
+
+
 @host_uplink.operation("show", "plait host-uplink show")
 async def show(context: Context) -> Result[HostUplinkRow]:
     """Show whether the host uplink is on, and which networks of the project use it."""
@@ -134,17 +188,35 @@ async def _isolated(intent: Intent) -> list[Network]:
     return found
 
 
+async def _connected(intent: Intent, uplink: Network) -> list[Network]:
+    """Return the project's networks that use the host uplink, by name."""
+    own = [each for each in await egress.routers_to(intent.store, uplink) if each.project == intent.project]
+    found = {each.name: each for router in own for each in await egress.networks_of(intent.store, router)}
+    return [found[name] for name in sorted(found)]
+
+
 async def _row(intent: Intent) -> HostUplinkRow:
     uplink = await find_host_uplink(intent.store)
-    routers = [] if uplink is None else await egress.routers_to(intent.store, uplink)
-    own = [each for each in routers if each.project == intent.project]
-    networks = {each.name for router in own for each in await egress.networks_of(intent.store, router)}
+    networks = [] if uplink is None else await _connected(intent, uplink)
     living = [each.live for each in await intent.hosts.list() if each.live is not None]
     reserved = await reserved_ports.read_reserved(intent.store) or ReservedPorts()
+    own = [] if uplink is None else await intent.networks.list()
+    routed = [each for each in own if each.is_host_routed and (each.is_internal or each in networks)]
+    translated = {
+        f"{network.name} on {host.name}"
+        for network in routed
+        for subnet in await intent.subnets.list(network.id)
+        for host in living
+        if ABILITY in host.abilities and not is_routed_by(host, network, subnet.id)
+    }
     return {
         "enabled": uplink is not None,
-        "networks": sorted(networks),
+        "networks": [each.name for each in networks],
         "hosts_without": sorted(each.name for each in living if ABILITY not in each.abilities),
         "reserved_ports": reserved.texts,
         "reserved_loopback": reserved.loopback,
+        "routed_by_default": uplink is not None and uplink.is_host_routed,
+        "routed": [each.name for each in routed],
+        "translated": sorted(translated),
+        "metadata": [each.name for each in networks if each.reaches_metadata],
     }

@@ -439,8 +439,10 @@ def test_equal_questions_are_asked_once_and_each_gets_its_own_answer() -> None:
 
 def test_one_client_that_asks_for_much_takes_nothing_from_another() -> None:
     world = World(dead=silent, good=says("10.0.0.1", after=3))
-    refused = [world.ask(f"n{n}.example.", f"flood{n}", client=1) for n in range(500)]
+    refused = [world.ask(f"n{n}.example.", f"flood{n}", client=1) for n in range(1100)]
     assert refused.count(None) == forwarding.MAX_WAITING_OF_CLIENT
+    second = [world.ask(f"m{n}.example.", f"second{n}", client=3) for n in range(100)]
+    assert second.count(None) == forwarding.SHARE_OF_CLIENT
     assert world.ask("www.example.", "other", client=2) is None
     world.run(5)
     assert world.answer_to("other") == ["10.0.0.1"]

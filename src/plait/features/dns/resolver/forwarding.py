@@ -47,8 +47,11 @@ GIVEN_UP_AFTER_S = 4.0
 """Shorter than the 5 s that clients wait (glibc, musl), so that they still receive the failure."""
 STAND_IN_TTL_S = 10
 """The longest time that an answer is kept which a server gave in place of an earlier one."""
-MAX_FLIGHTS = 1024
-MAX_WAITING_OF_CLIENT = 64
+MAX_FLIGHTS = 2048
+MAX_WAITING_OF_CLIENT = 1024
+"""As in Docker's resolver."""
+SHARE_OF_CLIENT = 64
+"""The limit of each client while half of all flights are in use, so that the rest stays for calm ones."""
 MAX_CACHE_ENTRIES = 20_000
 MAX_CACHE_BYTES = 32 << 20
 
@@ -155,7 +158,8 @@ class Forwarding:
         number = self._by_question.get(key)
         is_full = number is None and len(self._flights) >= MAX_FLIGHTS
         usable = [server for server in self.servers if server not in self.looping]
-        if is_full or self._waiting.get(client, 0) >= MAX_WAITING_OF_CLIENT or not usable:
+        most = MAX_WAITING_OF_CLIENT if len(self._flights) < MAX_FLIGHTS // 2 else SHARE_OF_CLIENT
+        if is_full or self._waiting.get(client, 0) >= most or not usable:
             return refusal(query, Code.SERVFAIL)
         if number is None:
             number = next(self._numbers)

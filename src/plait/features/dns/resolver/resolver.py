@@ -211,6 +211,10 @@ class Resolver:
         client = self.index.client_entry(query.client)
         assert client is not None
         restriction = client.restriction
+        # The port that an answer opens is not known before the container's default route is.
+        is_early = may_wait and scope.other_names is OtherNames.HOLD
+        if is_early and restriction is not None and client.beside and self._early.hold(query, now):
+            return LATER
         if restriction is not None and not scope.is_internal and restriction.allows(other.query.labels):
             return self._forward(query, other, now)
         if query.own_answer is not None:
@@ -222,7 +226,7 @@ class Resolver:
         if scope.other_names is OtherNames.REFUSE:
             self.counts.answered += 1
             return refusal(other.query, Code.REFUSED)
-        if may_wait and scope.other_names is OtherNames.HOLD and self._early.hold(query, now):
+        if is_early and self._early.hold(query, now):
             return LATER
         return self._forward(query, other, now)
 

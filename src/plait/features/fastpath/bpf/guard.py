@@ -168,15 +168,20 @@ class RateLimitMaps:
         self._endpoints_of = Counter[bytes]()
         self._bounded_projects: set[bytes] = set()
 
-    def set_rates(self, rates: Rates, *, is_kernel: bool = False) -> None:
-        """Set the rates of all kinds of frames, which follow from those of first packets."""
+    def set_rates(self, rates: Rates, *, is_kernel: bool = False, frees_flows: bool = False) -> None:
+        """Set the rates of all kinds of frames, which follow from those of first packets.
+
+        `frees_flows`: first packets and DNS queries have no limit.
+        """
+        dropped = self.dropped_of_all()
         for share in FrameClass:
-            faster = (
-                KERNEL_TIMES if is_kernel and share in (FrameClass.FIRST_PACKETS, FrameClass.NAMES) else 1
-            )
-            costs_ns = (per_s and _TIMES_RARER.get(share, 1) * 10**9 // (faster * per_s) for per_s in rates)
+            is_of_flows = share in (FrameClass.FIRST_PACKETS, FrameClass.NAMES)
+            faster = KERNEL_TIMES if is_kernel and is_of_flows else 1
+            own = Rates(0, 0) if is_of_flows and frees_flows else rates
+            costs_ns = (per_s and _TIMES_RARER.get(share, 1) * 10**9 // (faster * per_s) for per_s in own)
             burst_s = _FRAGMENTS_BURST_S if share is FrameClass.FRAGMENTS else BURST_S
-            self._rates.put(_NUMBER.pack(share), _RATE.pack(*costs_ns, burst_s * 10**9, 0))
+            count = dropped[REASONS[share]] if share in REASONS else 0
+            self._rates.put(_NUMBER.pack(share), _RATE.pack(*costs_ns, burst_s * 10**9, count))
 
     def bound(self, device: int, prefixes: Iterable[str], project: str, *, is_running: bool = False) -> None:
         """Set or keep an endpoint's rate limits. Sources outside of `prefixes` count as spoofed.

@@ -1,0 +1,90 @@
+"""Gives the host's kernel its part of the host uplink. `UNUSABLE` is that of `uplink.py`."""
+
+import re
+import shutil
+from collections.abc import Sequence
+from functools import partial
+
+from plait.agent.host_uplink.desired import DesiredUplink, HostPort
+from plait.model.policy import Protocol
+from plait.net import conntrack, links, nftables
+from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
+from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
+from plait.net.namespaces import NamespaceUnusable
+
+_ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
+
+
+class KernelUplink:
+    """Gives the host's kernel the desired state of the host uplink. Calls block.
+
+    `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
+    which clients reach published ports.
+
+    For safety, the ruleset is installed before forwarding is switched on.
+    """
+
+    def __init__(self, owner: str, mesh: str | None) -> None:
+        self.addresses: tuple[str, ...] = ()
+        self._owner = owner
+        self._mesh = mesh
+        self._table = nftables.Table(TABLE)
+        self._ruleset: Ruleset | None = None
+        self._routed: set[str] = set()
+
+    def ensure_link(self, desired: DesiredUplink, *, is_userspace: bool) -> None:
+        """Create the link, with its addresses and routes. Raises `UNUSABLE`."""
+        link.ensure(
+            self._owner, desired.exits, desired.routed, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace
+        )
+        self.addresses = link.public_addresses()
+
+    def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:
+        """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
+        if shutil.which("nft") is None:
+            raise NamespaceUnusable("nft is missing: apt-get install nftables")
+        ruleset = Ruleset(
+            exits=desired.exits,
+            published={each.listener: each.target for each in held if each.is_translated},
+            tunnel_ports=desired.tunnel_ports,
+            mesh=self._mesh,
+            closed_devices=(HOST_NETWORKS, *_engines_bridges()),
+            guarded=forwarding.guard(desired.forwarded),
+            docker_dns=docker_dns.next_server(),
+        )
+        before, self._ruleset = self._ruleset, None
+        is_intact = before is not None and (not is_suspect or self._table.is_intact())
+        self._table.write(ruleset.text(), is_intact=is_intact)
+        forwarding.switch_on(desired.forwarded)
+        routed = {each.prefix for each in desired.routed}
+        if not is_intact or before is None or _leaves_stale(before, ruleset):
+            own = link.own_addresses()
+            conntrack.delete_of_host(partial(ruleset.is_stale, own=own, routed=routed | self._routed))
+        self._ruleset, self._routed = ruleset, routed
+
+
+def remove_from_kernel(owner: str) -> None:
+    """Remove the link and all rules, if they are this owner's. Raises `UNUSABLE`."""
+    if not link.belongs_to(owner):
+        return
+    forwarding.switch_off(forwarding.guarded())
+    if shutil.which("nft") is not None:
+        firewalls.close_all()
+        nftables.remove(TABLE)
+    links.remove(link.TO_SWITCH)
+
+
+def _engines_bridges() -> list[str]:
+    """Return the bridges of container engines. Their networks are isolated from all others."""
+    bridges = (name for name, each in links.states().items() if each.kind == "bridge")
+    return sorted(filter(_ENGINES_BRIDGE.fullmatch, bridges))
+
+
+def _leaves_stale(before: Ruleset, after: Ruleset) -> bool:
+    """Return whether connections may outlast their rule. The switch cuts those that it translates itself."""
+    removed = {to.address for _, to in before.published.items() - after.published.items()}
+    return _udp(before) != _udp(after) or not removed.issubset(before.exits.values())
+
+
+def _udp(ruleset: Ruleset) -> object:
+    return ruleset.exits, {at: to for at, to in ruleset.published.items() if at.protocol is Protocol.UDP}

@@ -1,0 +1,66 @@
+"""The operator's rules in DOCKER-USER that would close a container on a bridge, and miss it in Plait. Pure.
+
+This is an estimate from each rule's addresses, devices and ports. Source: iptables-extensions(8).
+"""
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from ipaddress import ip_network
+
+from plait.model.host_uplink import DEVICE
+from plait.model.topology import Span, span
+from plait.net.firewall.listing import Table
+
+CHAIN = "DOCKER-USER"
+_FIRST_POOLS = span("172.18.0.0/15")
+"""The subnets of Docker's first two networks. A rule for both is meant for all containers."""
+_QUOTED = re.compile(r'"(\\.|[^"\\])*"')
+
+
+def closing_rules(tables: Iterable[Table]) -> list[str]:
+    """Return the rules of the chain, and of the chains that it jumps to, that may drop a packet."""
+    found = []
+    for table in (each for each in tables if CHAIN in each.chains):
+        reached = [CHAIN]
+        for rule in (rule for name in reached for rule in table.chains[name].rules):
+            for target in _values(rule, "-[jg]"):
+                if target in table.chains and target not in reached:
+                    reached.append(target)
+                if target in ("DROP", "REJECT", *table.chains):
+                    found.append(rule)
+    return found
+
+
+def missing_translated(rules: Sequence[str], prefix: str, ports: Collection[int]) -> Iterator[str]:
+    """Yield the rules for a subnet or for its containers' own `ports`, which the switch's NAT hides."""
+    for rule in rules:
+        ranges = re.findall(r"([0-9]{1,5})(?::([0-9]{1,5}))?", " ".join(_values(rule, "--dports?")))
+        names_port = any(int(first) <= port <= int(last or first) for first, last in ranges for port in ports)
+        if names_port or any(map(span(prefix).overlaps, _prefixes(rule))):
+            yield rule
+
+
+def only_for_bridges(rules: Sequence[str], prefix: str) -> Iterator[str]:
+    """Yield the rules for all of Docker's subnets or bridges, unless another one names this subnet."""
+    own = span(prefix)
+    if own.version == 6 or any(
+        DEVICE in _values(rule, "-[io]") or any(each.covers(own) for each in _prefixes(rule))
+        for rule in rules
+    ):
+        return
+    for rule in rules:
+        is_for_pools = any(each.covers(_FIRST_POOLS) for each in _prefixes(rule))
+        if is_for_pools or not {"br-+", "br+"}.isdisjoint(_values(rule, "-[io]")):
+            yield rule
+
+
+def _values(rule: str, flag: str) -> list[str]:
+    """Return the values of a flag where it is not negated."""
+    return re.findall(rf"(?<!!) {flag} (\S+)", _QUOTED.sub("", rule))
+
+
+def _prefixes(rule: str) -> Iterator[Span]:
+    for text in _values(rule, "(?:-[sd]|--ctorigsrc|--ctreplsrc)"):
+        with suppress(ValueError):
+            yield span(str(ip_network(text, strict=False)))
