@@ -98,7 +98,10 @@ a_vpc_runs_the_shop() {
 
 has_mtu() { # $1: hosts, $2: the MTU of their containers
     local host
-    for host in $1; do eventually "$host" "docker exec shop-api-1 cat /sys/class/net/eth0/mtu | grep -x $2"; done
+    for host in $1; do
+        eventually "$host" "docker exec shop-api-1 cat /sys/class/net/eth0/mtu | grep -x $2" ||
+            fail "the containers of $host lack the MTU $2"
+    done
 }
 
 orders_begin() { # h2 places large orders with h1, and none may fail until orders_end.

@@ -45,6 +45,8 @@ class ReachPlanes(Part):
         on_gone: Callable[[tuple[str, ...]], None],
     ) -> None:
         engine, config = driver.engine, driver.config
+        self.is_leaving: Callable[[], bool] = lambda: False
+        """Whether the host leaves its cluster, so that others must not keep it as they keep a stopped one."""
         options = PlaneOptions(
             driver.store,
             config.host,
@@ -65,7 +67,7 @@ class ReachPlanes(Part):
                 grace_s=config.reach_grace_s,
                 # By then, a host whose switch answers is known to forward without its agent.
                 agent_s=config.lease_ttl_s + (config.host_silence_s if config.unattended_ttl_s else 0),
-                rests_s=lambda: 0.0 if host_is_shutting_down() else config.stopped_ttl_s,
+                rests_s=lambda: 0.0 if self.is_leaving() or host_is_shutting_down() else config.stopped_ttl_s,
                 outlast=lambda host: driver.parts.get(FollowedHosts).outlast(host),
             ),
         )

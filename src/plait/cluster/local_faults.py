@@ -98,6 +98,11 @@ def unfinished(folder: Path) -> str:
     return "init" if has_etcd else ""
 
 
+def is_leaving(folder: Path) -> bool:
+    """Whether `plait cluster leave` has begun on this host."""
+    return _text(folder / UNFINISHED) == "leave"
+
+
 def etcd_address(folder: Path) -> str | None:
     """Return the first address of this manager's etcd; None on other hosts."""
     return next(iter(etcd_addresses(folder)), None)

@@ -9,6 +9,7 @@ import structlog
 from plait.agent.driver import Driver
 from plait.agent.options.config import Config
 from plait.agent.part import Part
+from plait.agent.planes import ReachPlanes
 from plait.cluster import local_faults, machine, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.standby import Copies
@@ -31,6 +32,7 @@ CHECK_EVERY_S = 5.0
 
 def parts(driver: Driver) -> Iterator[Part]:
     if (files := of_store(driver.config.store)) is not None:
+        driver.parts.get(ReachPlanes).is_leaving = lambda: local_faults.is_leaving(files.folder)
         yield StandbyCopies(driver, files)
         if files.folder == FOLDER:
             yield EarlyRenewals(driver)
