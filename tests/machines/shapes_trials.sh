@@ -232,7 +232,7 @@ serves() { # $1: the manager of a new cluster, $2: a host that joins it; then bo
     on_each "$1 $2" 'ip netns add web; plait port plug "$(hostname)" --network web --netns web >/dev/null'
     eventually "$2" "ip netns exec web sh -ec 'for to in 2 3; do ping -c 1 -W 1 -s 4000 10.9.0.\$to; done'"
     is_well "$2"
-    on_each "$1 $2" 'ip netns del web'
+    on_each "$1 $2" 'plait port unplug "$(hostname)"; ip netns del web'
     leaves "$2"
     leaves "$1"
 }
@@ -240,7 +240,7 @@ serves() { # $1: the manager of a new cluster, $2: a host that joins it; then bo
 each_shape_founds_a_cluster() {
     with_firewall h2 'plait cluster init' | grep 'address 172.30.0.12 is private'
     refused h3 "plait cluster join $(token_of h2 --address 203.0.113.12) --name early" 'set-address 203.0.113.12'
-    on h2 <<<'plait host delete early; plait host show h2 -o json | jq -e ".underlay_mtu == 1420"
+    on h2 <<<'plait host delete early; plait host show h2 -o json | jq .underlay_mtu | grep -x 1420
         plait cluster set-address 203.0.113.12'
     serves h2 h3
     at h4 ip link del eth2

@@ -259,7 +259,7 @@ def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> Non
 @dry_run_option
 def leave(session: Session, force: bool, is_dry: bool) -> None:
     """Remove this host from the cluster, and revoke its certificate."""
-    from plait.cli.cluster.removal import leave_mesh
+    from plait.cli.cluster.removal import forget_cluster, leave_mesh
     from plait.cluster import docker, etcd, local_faults
     from plait.cluster.files import Files
     from plait.cluster.leaving import Leaver, undo_steps
@@ -273,7 +273,12 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
         name, steps = hostname(), [_forget_original(files)]
     elif files.is_member:
         name, options = member_name(files), options_with({})
-        steps = Leaver(files, name, is_forced=force, leave_mesh=lambda: leave_mesh(options)).steps()
+
+        def clear_host() -> None:
+            leave_mesh(options)
+            forget_cluster(options)
+
+        steps = Leaver(files, name, is_forced=force, leave_mesh=clear_host).steps()
     elif unfinished:
         name, steps = hostname(), undo_steps(files, is_forced=force)
         if unfinished == "join":

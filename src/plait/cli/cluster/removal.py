@@ -2,6 +2,7 @@
 
 import asyncio
 import subprocess
+from contextlib import suppress
 
 import click
 
@@ -10,6 +11,7 @@ from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
 from plait.cluster.services import MachineError
+from plait.cluster.standby import Copies
 from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
@@ -54,6 +56,18 @@ def leave_mesh(config: Config) -> None:
         ) from None
 
 
+def forget_cluster(config: Config) -> None:
+    """Remove the state cache of a host without endpoints, so that it follows the next cluster at once.
+
+    With endpoints, it waits there for `plait store accept`, because a backup may bring their networks back.
+    """
+    with suppress(NamespaceUnusable, OSError, subprocess.CalledProcessError):  # If in doubt, it waits.
+        if not _find(config, "Interface", 'external_ids:iface-id!=""'):
+            Copies(config.state_dir).set_aside()
+            for name in ("replica", "outage", "view"):
+                (config.state_dir / name).unlink(missing_ok=True)
+
+
 def clear_switch(config: Config) -> None:
     """Remove the bridges and devices that Plait has created, and its other ports. Raises ClickException."""
     try:
@@ -73,7 +87,11 @@ def clear_switch(config: Config) -> None:
 def _owned(config: Config, table: str) -> list[str]:
     """Return the names of Plait's rows in a table of the switch. Raises CalledProcessError, OSError."""
     key, value = OWNED
-    find = (*_vsctl(config), "--bare", "--columns=name", "find", table, f"external_ids:{key}={value}")
+    return _find(config, table, f"external_ids:{key}={value}")
+
+
+def _find(config: Config, table: str, condition: str) -> list[str]:
+    find = (*_vsctl(config), "--bare", "--columns=name", "find", table, condition)
     return subprocess.run(find, capture_output=True, text=True, check=True).stdout.split()
 
 
