@@ -229,7 +229,8 @@ serves() { # $1: the manager of a new cluster, $2: a host that joins it; then bo
     say "$2 joins $1"
     joins "$2" "$1"
     on "$1" <<<'plait network create web --subnet 10.9.0.0/24'
-    on_each "$1 $2" 'ip netns add web; plait port plug "$(hostname)" --network web --netns web >/dev/null'
+    on_each "$1 $2" 'ip netns add web; ip -n web link set lo up
+        plait port plug "$(hostname)" --network web --netns web >/dev/null'
     eventually "$2" "ip netns exec web sh -ec 'for to in 2 3; do ping -c 1 -W 1 -s 4000 10.9.0.\$to; done'"
     is_well "$2"
     on_each "$1 $2" 'plait port unplug "$(hostname)"; ip netns del web'

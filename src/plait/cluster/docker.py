@@ -8,6 +8,7 @@ Source: dockerd(8), "Configuration reload behavior".
 
 import json
 import socket
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -28,6 +29,8 @@ _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
 NO_SNAP = "Plait does not support Docker's snap: install docker-ce or docker.io instead"
 _TIMEOUT_S = 10
+_UNDONE = Path("/run/plait/docker-undone")
+"""Written when the resolver is removed from the file of a running dockerd, which keeps using it."""
 _BY_HAND = "restart Docker, for example with 'systemctl restart docker'"
 
 
@@ -60,6 +63,10 @@ class Configuration:
             _replace(self._record_file, msgspec.json.encode(record).decode(), mode=0o600)
         _replace(self.file, _as_text({**self._parsed(text), "dns": wanted}))
         return True
+
+    def is_in_force(self) -> bool:
+        """Whether a dockerd runs that has started after `add_resolver`. Raises OSError before that call."""
+        return dockerd.running() is not None and not _started_before(self._record_file)
 
     def may_have_resolver(self) -> bool:
         """Whether `remove_resolver` may have work to do. Raises nothing."""
@@ -137,6 +144,8 @@ def set_up(file: Path = FILE) -> str | None:
         )
     if file != FILE:
         return _BY_HAND if is_new else None
+    if keeps_resolver():
+        return None
     try:
         return _restart_if_idle() if is_new or _started_before(file) else None
     except MachineError:
@@ -147,9 +156,18 @@ def set_up(file: Path = FILE) -> str | None:
 
 def undo(file: Path = FILE) -> str | None:
     """Undo `set_up`; return what the operator has to do, or None. Raises MachineError."""
-    if not Configuration(file).remove_resolver():
+    configuration = Configuration(file)
+    with suppress(OSError):  # Without the note, the next set-up only asks for a needless restart.
+        if file == FILE and configuration.is_in_force():
+            _UNDONE.touch()
+    if not configuration.remove_resolver():
         return None
     return _restart_if_idle() if file == FILE else _BY_HAND
+
+
+def keeps_resolver() -> bool:
+    """Whether the running dockerd still has Plait's resolver from before `undo`."""
+    return _UNDONE.exists() and _started_before(_UNDONE)
 
 
 def setup_steps(say: Say) -> list[Step]:

@@ -50,6 +50,8 @@ async def docker_dns(facts: Facts) -> Results:
         return
     file = Path(next(iter(daemon.values("--config-file")), docker.FILE))
     yield str(file)
+    if docker.keeps_resolver():
+        return
     problem = "Docker's containers can't resolve those of other hosts, because dockerd"
     found = None
     with suppress(MachineError, FileNotFoundError):  # Without a readable file, there is no evidence.
