@@ -82,7 +82,7 @@ _OF_OUTPUT: dict[int, Reason] = {
     Table.DELIVER: Reason.DELIVERED,
 }
 _RULES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
-_AT_RECEIVER = (Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER)
+_AT_RECEIVER = (Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER, Table.PLUGIN_INGRESS)
 
 DROPS: tuple[Cause, ...] = tuple(
     map(Cause, (Reason.OTHER, *_TABLES_OF, Reason.NO_IPV6_ADDRESS, Reason.TOO_BIG, Reason.TTL_EXPIRED))

@@ -7,12 +7,14 @@ if TYPE_CHECKING:
     from plait.diagnose.live.summaries import RecordLens, Summary
     from plait.diagnose.why import Question, WhyVerdict
     from plait.features import Placed
+    from plait.flows.flow import Flow
     from plait.flows.packet import Packet
     from plait.intent.lookup.stored_view import Stored
-    from plait.model.entities import Entity, Port
+    from plait.model.entities import Entity, LiveHost, Port
     from plait.model.faults import Fault
     from plait.model.sites import Site
     from plait.model.verdict import Attempt
+    from plait.model.view.records import Key
     from plait.model.view.view import View
     from plait.store.api import Store
 
@@ -83,6 +85,20 @@ class Diagnosis:
     ) -> "WhyVerdict | None":
         """Return the verdict if the feature serves `name`. The sender is `client`, or else `source`."""
         return None
+
+    # -- for a feature whose flows do not follow from the store alone
+
+    def complete(self, view: "View") -> list[str]:
+        """Add its records to a view that was made from the store; return notes on those that it can't add."""
+        return []
+
+    def drop_reason(self, view: "View", flow: "Flow", owner: "Key") -> str:
+        """Return why a flow drops packets, if that is one of the feature's."""
+        return ""
+
+    def caveats(self, hosts: Iterable["LiveHost"]) -> Iterable[str]:
+        """Return notes for a connection that passes according to the store, which has these live hosts."""
+        return ()
 
     # -- for a feature that sends packets through further ports
 

@@ -62,6 +62,7 @@ class SimulatedHost:
 
     def __init__(self, view: View) -> None:
         self.view = view
+        self.notes = [note for each in features.DIAGNOSIS for note in each.complete(view)]
         self.compiler: Compiler = compile_all(view)
         tunnels = view.get(Tunnels, "") or Tunnels()
         self._tunnels = dict(tunnels.ofports)
@@ -138,6 +139,17 @@ class SimulatedHost:
         return next(
             filter(None, (each.return_port(self.view, port, packet) for each in features.DIAGNOSIS)), None
         )
+
+    def drop_reason(self, trace: Trace, table: int) -> str:
+        """Return a feature's reason for a drop in a table; "" if none has one."""
+        flows = (each.flow for each in trace.steps if each.table == table and each.flow)
+        found = (
+            feature.drop_reason(self.view, flow, self.compiler.flows[flow.key].owner)
+            for flow in flows
+            if not flow.instructions
+            for feature in features.DIAGNOSIS
+        )
+        return next(filter(None, found), "")
 
     def uplink_at(self, ofport: int) -> str | None:
         """Return the physical network behind a port number of the switch."""
@@ -317,6 +329,7 @@ class _PathWalk:
                 case Punted(userdata):
                     self.path.losses += (Loss(host, last, reasons.of_punt(userdata)),)
                 case Dropped(table, reason):
+                    reason = site.drop_reason(trace, table) or reason
                     self.path.losses += (Loss(host, table_name(table), reason),)
                 case Sent():
                     self._cross(site, end)

@@ -365,6 +365,7 @@ class Tracing:
     def _site(self, host: str) -> SimulatedHost:
         if host not in self._verdict.sites:
             self._verdict.sites[host] = SimulatedHost(self._stored.view(host))
+            self.note(*self._verdict.sites[host].notes)
         return self._verdict.sites[host]
 
 

@@ -247,6 +247,8 @@ async def _completed(
         return replace(answer, reason=refusal)
     if not answer.reason:
         answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
+        hosts = answer.stored.hosts.values()
+        answer.notes += tuple(note for each in features.DIAGNOSIS for note in each.caveats(hosts))
         return _with_replaced(answer)
     # A service passes over a backend whose host has failed: that backend is no end of the connection.
     ports = answer.stored.ports

@@ -199,6 +199,7 @@ FEATURES = (
     Feature("on_demand", (PARTS,)),
     Feature("dns", (PARTS,)),
     Feature("domains", (VIEW, PARTS, OPTIONS)),
+    Feature("plugins", (VIEW, PARTS, OPTIONS, DIAGNOSIS)),
     Feature("fastpath", (PARTS,)),
     Feature("port_limits", (PARTS,)),
     Feature(

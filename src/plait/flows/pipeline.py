@@ -68,6 +68,8 @@ The tables from OBSERVE to MIRROR see only copies, and are empty unless the host
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
 (`features/on_demand/flows.py`). Packets for the agent pass SHARE, which is empty unless a port floods
 (`features/port_limits/flows.py`).
+Where plugins have rules for a port, its packets pass PLUGIN_EGRESS before SERVICE, and DELIVER gets them back
+once from PLUGIN_INGRESS (`features/plugins/flows.py`).
 """
 
 from collections.abc import Mapping
@@ -92,6 +94,7 @@ class Table(IntEnum):
     RESOLVE = 10
     ANSWER = 11
     ANSWER_ND = 12
+    PLUGIN_EGRESS = 13
     SERVICE = 15
     BACKEND = 16
     SLOT = 17
@@ -131,6 +134,7 @@ class Table(IntEnum):
     REFUSAL = 58
     DNS_ANSWER = 59
     DELIVER = 60
+    PLUGIN_INGRESS = 61
     OBSERVE = 70
     OBSERVED_SENDER = 71
     OBSERVED_DOMAIN = 72
@@ -152,6 +156,7 @@ DECIDING: Final = frozenset(
     (
         *(Table.SERVICE, Table.BACKEND, Table.GATEWAY, Table.ROUTE, Table.NEXT_HOP),
         *(Table.EGRESS, Table.EGRESS_RULES, Table.INGRESS_RULES, Table.CHAIN),
+        *(Table.PLUGIN_EGRESS, Table.PLUGIN_INGRESS),
     )
 )
 """Tables where a new flow may take over packets that others have let pass."""
@@ -285,7 +290,10 @@ PIPELINE: tuple[Declaration, ...] = (
         "which endpoint has this address? ARP, ND, IGMP, MLD, DHCP and pings of the gateway stop here",
         "reg0 reg2 reg5 in_port arp_op arp_spa arp_tpa arp_sha icmpv4_type icmpv6_type icmpv6_code nw_ttl"
         f" nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
-        (Table.RESOLVE, Table.ANSWER, Table.SERVICE, Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK),
+        (
+            *(Table.RESOLVE, Table.ANSWER, Table.PLUGIN_EGRESS, Table.SERVICE),
+            *(Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK),
+        ),
         "on to SERVICE; but ARP, ND and router discovery without an answer end here",
     ),
     _declare(
@@ -301,6 +309,13 @@ PIPELINE: tuple[Declaration, ...] = (
         f"reg9 ipv6_dst icmpv6_type {_IP_FIELDS}",
         (),
         "drop",
+    ),
+    _declare(
+        Table.PLUGIN_EGRESS,
+        "do the host's plugins let the endpoint send this?",
+        f"in_port reg4 ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (Table.PLUGIN_EGRESS, Table.SERVICE),
+        "drop: the plugin's flows are incomplete",
     ),
     _declare(
         Table.SERVICE,
@@ -585,9 +600,16 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.DELIVER,
         "out to the endpoint, as fast as it may be",
-        "ct_state in_port reg1 metadata",
-        (Table.MIRROR,),
+        "ct_state in_port reg1 reg2 metadata eth_type",
+        (Table.PLUGIN_INGRESS, Table.MIRROR),
         "output to the port",
+    ),
+    _declare(
+        Table.PLUGIN_INGRESS,
+        "do the host's plugins let the endpoint receive this?",
+        f"in_port reg1 reg4 ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (Table.PLUGIN_INGRESS, Table.DELIVER),
+        "drop: the plugin's flows are incomplete",
     ),
     _declare(
         Table.OBSERVE,

@@ -8,11 +8,13 @@ reg2 bit 1     OVERSIZE     it is larger than the network's MTU
 reg2 bit 2     TO_OURS      it leaves for an address outside that is Plait's to give
 reg2 bit 3     UNJUDGED     a fragment that no filter could judge: before it leaves it waits for the others
 reg2 4 - 11    PUNTED_FOR   in SHARE: the reason for which it goes to the agent
+reg2 bit 12    SCREENED     in DELIVER: the receiver's plugins have passed it
 reg2 13 - 15   ASKED…       it has asked for its path, for its receiver's groups, for its sender's
 reg2 16 - 31   NAT_ZONE     zone of the port's translated connections: the sender's, then the receiver's
 reg3           TUNNEL_PORT  OpenFlow port that ENCAPSULATE puts it out of
 reg4           SCRATCH      free inside one table
 reg4           QUESTION     in ASK: 24 bits of the VNI that it asks about, then 8 of the table that asks
+reg4           PLUGIN       in the plugins' tables: the plugin's place in the option, from 0
 reg5           POLICY       number of the policy that it has to pass: the sender's, then the receiver's
 reg6, reg7     SCRATCH_MAC  free inside one table, 48 bits of xreg3
 reg8           DOMAIN       VNI that names the networks within which an address means one endpoint
@@ -76,6 +78,7 @@ OVERSIZE = Register("reg2", 1, 1)
 TO_OURS = Register("reg2", 2, 1)
 UNJUDGED = Register("reg2", 3, 1)
 PUNTED_FOR = Register("reg2", 4, 8)
+SCREENED = Register("reg2", 12, 1)
 ASKED = Register("reg2", 13, 1)
 ASKED_RECEIVER = Register("reg2", 14, 1)
 ASKED_SENDER = Register("reg2", 15, 1)
@@ -83,6 +86,7 @@ NAT_ZONE = Register("reg2", 16, 16)
 TUNNEL_PORT = Register("reg3")
 SCRATCH = Register("reg4")
 QUESTION = Register("reg4")
+PLUGIN = Register("reg4")
 SCRATCH_MAC = Register("xreg3", 0, 48)
 POLICY = Register("reg5")
 DOMAIN = Register("reg8")

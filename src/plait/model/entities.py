@@ -623,7 +623,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     published ports, if it has the host uplink. `public_addresses`: those of its devices and of its NAT that
     are not `vteps`, which no rule with a domain opens. `is_unattended`, only in views: its lease has ended,
     and its switch still forwards with its last flows (`agent/health/unattended.py`). `unrouted`: the ids of
-    the subnets that it should route and translates instead (`view/routed_subnets.py`).
+    the subnets that it should route and translates instead (`view/routed_subnets.py`). `plugins`: that option.
     """
 
     kind: ClassVar[str] = "live host"
@@ -652,6 +652,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     public_addresses: tuple[str, ...] = ()
     site_ports: tuple[int, ...] = ()
     """The TCP ports at which it serves public sites, and which rules with domains may therefore open."""
+    plugins: tuple[str, ...] = ()
     is_unattended: bool = False
     unrouted: tuple[str, ...] = ()
 

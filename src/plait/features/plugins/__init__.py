@@ -1,0 +1,1 @@
+"""Network services from other packages, whose interface is `plait.plugin`: see docs/design/plugins.md."""
