@@ -10,6 +10,7 @@ that a crash leaves. The caller may `mark` an attachment with a name of its own,
 Rule 1: a link and its port belong together. One without the other is removed (`run`).
 Rule 2: operations on one attachment never overlap.
 Rule 3: nothing is removed because the store is unreachable.
+Rule 4: a machine's port lasts until it is unplugged or deleted, so a missing tap is created again.
 """
 
 import asyncio
@@ -59,6 +60,12 @@ TROUBLE = (IntentError, Invalid, StoreError, OSError)
 _SEE_STATUS = "'plait status' shows what is missing"
 _MEETS_WITHIN_S = 2.0
 _LET_GO_WITHIN_S = 1.0
+_NO_OWNER = -1
+
+
+def plug_key(project: str, name: str) -> str:
+    """Return the key of an endpoint of `plait port plug`."""
+    return f"port/{project}/{name}"
 
 
 class FormerAddresses:
@@ -150,6 +157,8 @@ class Attachments(Part):
         self._sweeping = asyncio.Lock()
         self.former = FormerAddresses()
         self._to_check: set[str] = set()
+        self._unplugged: set[str] = set()
+        """Devices whose ports could not be removed yet."""
         self._wake = asyncio.Event()
         self._has_changed = asyncio.Event()
         site.engine.on_dirty(self._view_changed)
@@ -255,6 +264,7 @@ class Attachments(Part):
     async def _claim(self, device: str, key: str, wanted: AttachmentSpec) -> Port:
         await self._site.engine.gate.opened()
         await self._make_link(device, key, wanted.link)
+        self._unplugged.discard(device)
         # A port resolves the names of all networks in its namespace, except those of auxiliary ports.
         link = wanted.link
         namespace = link.namespace if isinstance(link, Veth) and not wanted.port.is_auxiliary else None
@@ -262,6 +272,8 @@ class Attachments(Part):
         spec = msgspec.structs.replace(
             wanted.port, host=self._host, device=device, namespace=namespace, preferred=preferred
         )
+        if isinstance(link, Tap):
+            spec = msgspec.structs.replace(spec, tap_owner=_NO_OWNER if link.owner is None else link.owner)
         if wanted.is_owned:
             port = await self._site.own.create(wanted.project, spec)
         else:
@@ -367,14 +379,32 @@ class Attachments(Part):
 
     async def _existing(self, device: str, wanted: AttachmentSpec) -> Attached | None:
         """Return the existing attachment if it matches `wanted`."""
-        if not await self._links.exists(device):
-            return None
         port = await self._port_at(device)
-        if port is None or not await self._matches(port, wanted):
+        if port is None or not (await self._links.exists(device) or self._restore_tap(port)):
+            return None
+        if not await self._matches(port, wanted):
             return None
         attached = Attached(port=port, device=device, config=await self._config_of(port))
         await self._set_up(wanted, attached)
         return attached
+
+    def _has_tap(self, port: Port) -> bool:
+        """Earlier versions did not record a tap, but only its port has such a device and no namespace."""
+        if port.namespace is not None:
+            return False
+        return port.tap_owner is not None or port.device == self.device_of(plug_key(port.project, port.name))
+
+    def _restore_tap(self, port: Port) -> bool:
+        """Create a machine's tap if it is missing; return False for other ports. Raises LinkUnusable."""
+        if port.device is None or port.device in self._unplugged or not self._has_tap(port):
+            return False
+        if not links.exists(port.device):
+            view, owner = self._site.engine.view, None if port.tap_owner == _NO_OWNER else port.tap_owner
+            links.make_tap(port.device, alias=plug_key(port.project, port.name), owner=owner)
+            if (network := view.get(Network, port.network)) and (mtu_bytes := view.mtu_bytes(network)):
+                links.set_mtu(port.device, mtu_bytes)
+            log.info("tap created again", port=port.name, device=port.device)
+        return True
 
     async def _matches(self, port: Port, wanted: AttachmentSpec) -> bool:
         spec, link = wanted.port, wanted.link
@@ -399,6 +429,7 @@ class Attachments(Part):
             return await self._remove(device)
         except TROUBLE as error:
             log.warning("port can't be removed yet, trying again", device=device, reason=str(error))
+            self._unplugged.add(device)
             self._check_later(device)
             return True
 
@@ -411,14 +442,17 @@ class Attachments(Part):
                 await self._let_go(port)
         finally:
             had_link = await self._links.remove(device)
+        self._unplugged.discard(device)
         return had_link or port is not None
 
     async def _delete(self, device: str, port: Port) -> None:
         self.containers.forget_port(port.id)
-        if is_attached(port) and self._site.own.records.port(port.id) is not None:
+        below = self._site.engine.view.members("subports", port.id).values()
+        subports = [each for each in below if isinstance(each, Port) and self._has_tap(port)]
+        if is_attached(port) and not subports and self._site.own.records.port(port.id) is not None:
             self._site.own.remove(port)
         else:
-            await self._site.intent(port.project).ports.delete_all([port])
+            await self._site.intent(port.project).ports.delete_all([*subports, port])
         self.former.remember(device, port)
 
     async def _let_go(self, port: Port) -> None:
@@ -452,6 +486,10 @@ class Attachments(Part):
         """For ever: remove links without a port, and ports without a link."""
         await self._site.engine.gate.opened()
         with self._links.watching(self._links_removed):
+            # Without a pause, so that the taps exist before the agent is ready and libvirt starts.
+            for port in (each for each in self._site.engine.view.all(Port) if each.id in self._devices):
+                with suppress(LinkUnusable, OSError):  # `_settle` tries again.
+                    self._restore_tap(port)
             await self._sweep()
             await self._check_all()
             while await self._wake.wait():
@@ -461,7 +499,7 @@ class Attachments(Part):
                     for device in sorted(to_check):
                         try:
                             await self._settle(device)
-                        except TROUBLE as error:
+                        except (*TROUBLE, LinkUnusable) as error:
                             reason = str(error)
                             self._check_later(device)
                     if not reason:
@@ -477,7 +515,7 @@ class Attachments(Part):
             await own.loaded()
             ports = own.records.find_all(Port, keys.bound.prefix(self._host))
             linked = await self._links.aliases(self._prefix)
-            for port in filter(is_attached, ports):
+            for port in (each for each in ports if is_attached(each) and not self._has_tap(each)):
                 if port.device and port.device.startswith(self._prefix) and port.device not in linked:
                     await self._delete(port.device, port)
             self._is_swept = True
@@ -487,7 +525,8 @@ class Attachments(Part):
             has_link = await self._links.exists(device)
             if has_link == (device in self._devices.values()):
                 return
-            if has_link == (await self._port_at(device) is not None):
+            port = await self._port_at(device)
+            if has_link == (port is not None) or (port is not None and self._restore_tap(port)):
                 return
             # A replica that could not be saved lacks ports, so the store has to confirm that none exists.
             if has_link and await self._port_at(device, self._site.store) is not None:

@@ -7,7 +7,7 @@ import msgspec
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec, Tap, Veth
+from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec, Tap, Veth, plug_key
 from plait.intent import PortSpec
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
@@ -21,7 +21,7 @@ class UnplugRequest(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def key(self) -> str:
-        return f"port/{self.project}/{self.name}"
+        return plug_key(self.project, self.name)
 
 
 class PlugRequest(UnplugRequest, kw_only=True):

@@ -461,6 +461,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `of_device`: the name of its laptop or phone, if that has ports in several networks.
     `foreign_networks`: the names of its container's networks that are not Plait's; `has_foreign_egress`: one
     of them is not internal. `is_secondary`: Docker prefers the default route of another of its ports.
+    `tap_owner`: its device is a tap that its agent keeps, for this user id; -1: for no particular user.
     """
 
     kind: ClassVar[str] = "port"
@@ -498,6 +499,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     foreign_networks: tuple[str, ...] = ()
     has_foreign_egress: bool = False
     is_secondary: bool = False
+    tap_owner: int | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -182,7 +182,45 @@ def test_plug_refuses_a_bad_request_in_one_line_and_leaves_nothing(
 
 def test_a_virtual_machine_speaks_by_its_tap(lab: Lab, network: MakeNetwork) -> None:
     net, host = network().id, lab.host("h1")
-    plugged = plug(host, "machine", network=net, tap=True)
+    asks_for_its_gateway(host, plug(host, "machine", network=net, tap=True))
+    assert unplug(host, "machine")
+    wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
+
+
+@pytest.mark.slow
+def test_machines_keep_their_ports_when_their_host_loses_its_taps(lab: Lab, network: MakeNetwork) -> None:
+    net, host = network().id, lab.host("h1")
+    machines = {"plain": {}, "rich": {"owner": 1234}}
+    plugged = {name: plug(host, name, network=net, tap=True, **more) for name, more in machines.items()}
+    for command in (
+        "group create machines",
+        "group member add machines plain rich",
+        f"metadata set rich --user-data {__file__}",
+        f"port create inner --network {net} --parent rich --vlan 100",
+    ):
+        host.run(plait_command(), *command.split())
+    # As an earlier version has written it.
+    lab.frontend.run(lambda intent: intent.ports.set("plain", tap_owner=None))
+    before = lab.frontend.run(lambda intent: intent.ports.list(network=net))
+    assert {each.name: each.tap_owner for each in before} == {"inner": None, "plain": None, "rich": 1234}
+    host.kill_agent()
+    for each in plugged.values():
+        host.run("ip", "link", "del", each["device"])
+    host.start_agent()
+    lab.wait_ready("h1")
+    assert host.run("cat", f"/sys/class/net/{plugged['rich']['device']}/owner").strip() == "1234"
+    host.run("ip", "link", "del", plugged["plain"]["device"])
+    for name, more in machines.items():
+        assert plug(host, name, network=net, tap=True, **more) == plugged[name]
+        asks_for_its_gateway(host, plugged[name])
+    assert lab.frontend.run(lambda intent: intent.ports.list(network=net)) == before
+    host.run(plait_command(), "status", "--wait", "60")
+    assert all(unplug(host, name) for name in machines)
+    wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
+    lab.frontend.run(lambda intent: intent.groups.delete("machines"))
+
+
+def asks_for_its_gateway(host: LabHost, plugged: Any) -> None:
     mac, address = bytes.fromhex(plugged["mac"].replace(":", "")), plugged["addresses"][0].partition("/")[0]
     # An ARP request for the gateway (RFC 826).
     ends = mac + socket.inet_aton(address), bytes(6) + socket.inet_aton(plugged["gateways"][0])
@@ -208,8 +246,6 @@ def test_a_virtual_machine_speaks_by_its_tap(lab: Lab, network: MakeNetwork) -> 
     assert answer[:6] == mac
     assert answer[20:22] == b"\0\2", "a reply"
     assert answer[28:32] == socket.inet_aton(plugged["gateways"][0])
-    assert unplug(host, "machine")
-    wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
 def test_default_route_uses_the_first_of_several_networks(

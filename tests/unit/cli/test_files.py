@@ -156,7 +156,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
     of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
     of_engines |= {"is_declared", "containers", "other_ports"}  # Of HTTP routes; groups' are set above.
-    of_engines |= {"pod", "of_device"}
+    of_engines |= {"pod", "of_device", "tap_owner"}
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 

@@ -18,6 +18,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, SwitchOnly
 from plait.features.chains.model import CHAINS, CLASSIFIES, STEPS_OF_PORT, Member, Step
 from plait.features.chains.probes import MemberProbes
+from plait.features.chains.returning import ReturningMembers
 from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, is_end, members_may_differ
 from plait.model.entities import Port
 from plait.model.view.lens import Lens
@@ -55,6 +56,7 @@ def parts(driver: Driver) -> Iterator[Part]:
         ChainSteering(),
         Applications(driver.engine),
         MemberProbes(driver.engine, driver.store, driver.switch),
+        ReturningMembers(driver.engine, driver.store),
     )
 
 

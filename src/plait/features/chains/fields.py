@@ -7,7 +7,7 @@ from typing import TypedDict
 from plait.features.chains import model
 from plait.features.chains.model import Chain, Function, FunctionMode, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION
-from plait.features.chains.states import CONDITIONS, MemberState, condition_of, read_states
+from plait.features.chains.states import CONDITIONS, MemberState, condition_of, read_states, read_unrouted
 from plait.fields import table
 from plait.fields.services import ALIVE, DEAD
 from plait.fields.table import REQUIRED, Flag, Notation, option, row_of
@@ -193,7 +193,9 @@ async def function_rows(intent: Intent, functions: Sequence[Function]) -> list[F
 async def chain_rows(intent: Intent, found: Sequence[Chain]) -> list[ChainRow]:
     """Return chains with the names of their groups and functions."""
     wanted = sorted({FUNCTION.key(id) for each in found for id in each.functions})
-    passed = await function_rows(intent, await read_objects(intent.store, Function, wanted))
+    functions = await read_objects(intent.store, Function, wanted)
+    passed = await function_rows(intent, functions)
+    unrouted = await read_unrouted(intent.store, found, functions) if found else {}
     names = await labels(intent.store, (id for each in found for id in (*each.sources, *each.targets)))
     names |= {each["id"]: each["name"] for each in passed}
     ends = sorted({keys.port(end.network, end.port) for each in found for end in each.ends})
@@ -205,7 +207,9 @@ async def chain_rows(intent: Intent, found: Sequence[Chain]) -> list[ChainRow]:
             "from": [names.get(id, id) for id in _senders(each)],
             "to": [names.get(id, id) for id in _receivers(each)],
             "through": [names.get(id, id) for id in each.functions],
-            "state": max((states.get(id, STATES[-1]) for id in each.functions), key=STATES.index),
+            "state": STATES[-1]
+            if each.id in unrouted
+            else max((states.get(id, STATES[-1]) for id in each.functions), key=STATES.index),
         }
         for each in found
     ]

@@ -21,6 +21,7 @@ from plait.features.chains.model import (
     Function,
     FunctionMode,
     Member,
+    MemberContainer,
     OnFailure,
     PortRange,
 )
@@ -95,11 +96,26 @@ class Functions(NamedObjects[Function]):
             changes: dict[str, Any] = {"name": before.name if name is None else name, **settings}
             await self._refuse_taken(changes["name"], failed)
             pairs = [each.ports for each in before.members] if members is None else members
+            changes["containers"] = before.containers if members is None else ()
             after, unchanged = await self._with_members(replace(before, **changes), pairs)
             compares, writes = function_changed(before, after, revision)
             return Plan(after, (*compares, *unchanged), tuple(writes))
 
         return await carry_out(self.store, make, f"function {ref!r}")
+
+    async def put_back(self, ref: str, container: MemberContainer, pair: tuple[str, str]) -> None:
+        """Add a container's new ports (ids), unless it has lost its place meanwhile. Raises as `create`."""
+
+        async def make(failed: Failed) -> Plan[None]:
+            before, revision = await self._resolve(Function, ref)
+            if container not in before.containers:
+                return Plan(None)
+            others = (each.ports for each in before.members if {*pair}.isdisjoint(each.ports))
+            after, unchanged = await self._with_members(before, [*others, pair])
+            compares, writes = function_changed(before, after, revision)
+            return Plan(None, (*compares, *unchanged), tuple(writes))
+
+        await carry_out(self.store, make, f"function {ref!r}")
 
     async def delete(self, ref: str) -> Function:
         """Remove a function that is in no chain; its ports stay. Raises NotFound, InUse."""
@@ -128,12 +144,18 @@ class Functions(NamedObjects[Function]):
         for ingress, egress in both:
             _check_pair(ingress, egress, both[0], is_new=function.member_at(ingress.id) is None)
         networks = tuple(port.network for port in ports[:2])
-        await self._refuse_physical(networks)
+        called = await self._network_names(networks)
+        of_containers = (
+            MemberContainer(name, (called[ingress.network], called[egress.network]))
+            for ingress, egress in both
+            if len(called) == 2 and (name := ingress.container_name) and name == egress.container_name
+        )
+        containers = tuple({each.name: each for each in (*function.containers, *of_containers)}.values())
         new = list({each[0].id: each for each in found if function.member_at(each[0].id) is None}.values())
         compares = [KeyAt(keys.port(port.network, port.id), revision) for port, revision in new]
         unused = await self._unused([port for port, _ in new])
         members = _in_slots(function.members, [(ingress.id, egress.id) for ingress, egress in both])
-        after = replace(function, members=members, networks=networks)
+        after = replace(function, members=members, networks=networks, containers=containers)
         if function.chain is not None:
             _check_directions((await self._resolve(Chain, function.chain))[0], after)
         return after, (*compares, *unused)
@@ -149,13 +171,16 @@ class Functions(NamedObjects[Function]):
                 )
         return [each.unchanged for each in uses.values()]
 
-    async def _refuse_physical(self, networks: Sequence[str]) -> None:
-        for network in await read_objects(self.store, Network, sorted(map(keys.network, networks))):
+    async def _network_names(self, networks: Sequence[str]) -> dict[str, str]:
+        """Return the names of the members' networks by id. Raises IntentError for an external one."""
+        found = await read_objects(self.store, Network, sorted(map(keys.network, networks)))
+        for network in found:
             if network.physical is not None:
                 raise IntentError(
                     f"network {network.name!r} is external, so it can't have a function",
                     "choose ports in a network that is not external",
                 )
+        return {each.id: each.name for each in found}
 
 
 async def _refuse_chained(store: Store, function: Function, way_out: str) -> None:

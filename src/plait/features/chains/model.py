@@ -82,6 +82,16 @@ class Member(msgspec.Struct, frozen=True, gc=False):
         return f"pa-{hashlib.sha256(self.ingress.encode()).hexdigest()[:10]}"
 
 
+class MemberContainer(msgspec.Struct, frozen=True, gc=False):
+    """A container that is a member whenever it runs, by its ports in the ingress and the egress network.
+
+    All are names, because Compose deletes the networks with their containers.
+    """
+
+    name: str
+    networks: tuple[str, str]
+
+
 class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
     """Members that do the same work. `networks`: those of all their ingress ports and of all egress ports.
 
@@ -102,6 +112,7 @@ class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
     probe_ms: int | None = None
     controller: str | None = None
     chain: str | None = None
+    containers: tuple[MemberContainer, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "function id")

@@ -8,11 +8,13 @@ import msgspec
 from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
+from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port
-from plait.model.faults import FaultKind
+from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
+from plait.model.topology import Topology
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable
@@ -27,6 +29,11 @@ FUNCTION_DEAD = FaultKind(
     "'plait function show {function} --project {project}' shows why",
     explained_by=fault_kinds.HOST_FAILURES,
     layout=fault_kinds.IN_BRACKETS,
+)
+CHAIN_UNROUTED = FaultKind(
+    "chain-unrouted",
+    "no router joins the network of {port!r} with those of function {function!r}, so its packets are dropped",
+    "connect these networks to one router",
 )
 
 
@@ -87,14 +94,40 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
         return ()
     members = await read_states(store, functions.values())
     ids = {each.chain for each in functions.values() if each.chain is not None}
-    chains = readable(Chain, await read_all(store, [CHAIN.key(id) for id in ids]))
+    chains = list(readable(Chain, await read_all(store, [CHAIN.key(id) for id in ids])))
+    unrouted = await read_unrouted(store, chains, functions.values())
     return tuple(
-        _overview(chain, [(functions[id], members[id]) for id in chain.functions if id in functions])
+        _overview(
+            chain,
+            [(functions[id], members[id]) for id in chain.functions if id in functions],
+            unrouted.get(chain.id),
+        )
         for chain in sorted(chains, key=lambda each: (each.project, each.name))
     )
 
 
-def _overview(chain: Chain, steps: list[tuple[Function, list[MemberState]]]) -> ObjectOverview:
+async def read_unrouted(
+    store: Store, chains: Iterable[Chain], functions: Iterable[Function]
+) -> dict[str, Fault]:
+    """Return a fault for each chain (by id) with an end that no router joins with one of its functions."""
+    routing, bound = await store.snapshots([keys.ROUTERS, keys.BOUND])
+    stored, ports = Stored(), list(readable(Port, bound.items))
+    stored.add({key: item.value for key, item in routing.items.items()})
+    topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
+    ends = {each.id: {*each.groups, *(end.port for end in each.ends)} for each in chains}
+    return {
+        function.chain: CHAIN_UNROUTED(port=port.shown_name, function=function.name)
+        for function in functions
+        if function.chain in ends
+        for port in ports
+        if not ends[function.chain].isdisjoint((port.id, *port.groups))
+        if not topology.joined(port.network).issuperset(function.networks)
+    }
+
+
+def _overview(
+    chain: Chain, steps: list[tuple[Function, list[MemberState]]], unrouted: Fault | None
+) -> ObjectOverview:
     conditions = [condition_of(*step) for step in steps]
     problems = (
         FUNCTION_DEAD(
@@ -109,6 +142,6 @@ def _overview(chain: Chain, steps: list[tuple[Function, list[MemberState]]]) -> 
         Chain.kind,
         chain.name,
         chain.project,
-        max(conditions, key=CONDITIONS.index, default="passing"),
-        tuple(problems),
+        "dropping" if unrouted else max(conditions, key=CONDITIONS.index, default="passing"),
+        (*problems, *filter(None, [unrouted])),
     )

@@ -101,6 +101,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     foreign_networks: tuple[str, ...] = ()
     has_foreign_egress: bool = False
     is_secondary: bool = False
+    tap_owner: int | None = None
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -185,5 +186,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "is_secondary": None,
     "foreign_networks": None,
     "has_foreign_egress": None,
+    "tap_owner": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

@@ -80,6 +80,19 @@ def test_status_counts_chains_and_names_a_function_without_a_living_member(world
         assert [each["state"] for each in world("status", "-o", "json").json["chains"]] == [state]
 
 
+def test_status_names_a_chain_whose_end_has_no_router_to_a_function(world) -> None:
+    world.ok("network", "create", "far", "--subnet", "10.77.0.0/24")
+    world.ok("port", "create", "c", "--network", "far", "--host", "h1", "--group", "db")
+    out = world("status").out
+    assert "no router joins the network of 'c' with those of function 'fw'" in out
+    assert "0 of 1 chain passing" in out
+    assert shown(world, "chain", "inspect")["state"] == "dropping"
+    world.ok("router", "create", "main")
+    for network in ("far", shown(world, "port", "a")["network"]):
+        world.ok("router", "interface", "add", "main", "--network", network)
+    assert "1 of 1 chain passing" in world("status").out
+
+
 def test_why_and_trace_follow_the_chain_and_its_health(world) -> None:
     assert "chain 'inspect' steers it through 'fw'" in world.ok("why", "a", "b", "--port", "443").out
     assert "chain" not in world.ok("why", "a", "b", "--port", "80").out
