@@ -16,6 +16,7 @@ from plait.features.devices.model import LINK_PREFIX
 from plait.features.domains.view import DomainAddress
 from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
+from plait.features.plugins.view import Plugin, Plugins
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
@@ -99,6 +100,7 @@ def _learned(view: View) -> list[Change]:
         Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE, device=f"{LINK_PREFIX}0a")),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
         Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
+        Change(Plugins, "", Plugins((Plugin("missing", None),))),
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
         Change(Throttle, web.id, Throttle(web.id, True, (OwnMeter(1, 5000, 10, 20),))),

@@ -88,8 +88,8 @@ def test_the_blocklist_drops_is_traced_and_outlasts_its_agent(cluster, monkeypat
         assert not tcp(shop, db, family, 25)
     connects(bad, mailer)
     assert not tcp(bad, shop, 4)
-    assert "PLUGIN_EGRESS on h1: rule 3 of plugin 'blocklist'" in plait(cluster, "trace shop db --tcp 25")
-    assert "PLUGIN_INGRESS on h1: rule 2 of plugin 'blocklist'" in plait(cluster, "trace bad shop")
+    assert "it matches rule 3 of plugin 'blocklist'" in plait(cluster, "trace shop db --tcp 25")
+    assert "it matches rule 2 of plugin 'blocklist'" in plait(cluster, "trace bad shop")
     without = os.environ["PYTHONPATH"].partition(os.pathsep)[2]
     assert "'blocklist' of h1 is left out" in plait(cluster, "trace bad shop", PYTHONPATH=without)
     assert "plugin 'blocklist' may still drop it" in plait(cluster, "why shop db --port 25")

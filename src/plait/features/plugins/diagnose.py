@@ -39,7 +39,7 @@ class PluginDiagnosis(Diagnosis):
         plugin, _, error = outcomes(Lens(view), owner.id)[at]
         if error:
             return f"plugin {plugin.name!r} fails for this endpoint ({error})"
-        return f"rule {FIRST_RULE_PRIORITY - flow.priority + 1} of plugin {plugin.name!r} drops it"
+        return f"it matches rule {FIRST_RULE_PRIORITY - flow.priority + 1} of plugin {plugin.name!r}"
 
     def caveats(self, hosts: Iterable[LiveHost]) -> Iterator[str]:
         for name in sorted({name_of(each) for host in hosts for each in host.plugins}):
