@@ -148,7 +148,7 @@ APPS: tuple[App, ...] = (
     App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
     App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),
     App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
-    App(200, "plugins", "station", load("plugins.flows:endpoint"), is_local=True),
+    App(180, "plugins", "station", load("plugins.flows:endpoint"), is_local=True),
     MEMBERS,
 )
 """All apps. Numbers are part of cookies on switches: never give one to another app."""
