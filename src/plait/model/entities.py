@@ -625,7 +625,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     published ports, if it has the host uplink. `public_addresses`: those of its devices and of its NAT that
     are not `vteps`, which no rule with a domain opens. `is_unattended`, only in views: its lease has ended,
     and its switch still forwards with its last flows (`agent/health/unattended.py`). `unrouted`: the ids of
-    the subnets that it should route and translates instead (`view/routed_subnets.py`). `plugins`: that option.
+    the subnets that it should route and translates instead (`view/routed_subnets.py`).
+    `plugins`: its option of that name.
     """
 
     kind: ClassVar[str] = "live host"
