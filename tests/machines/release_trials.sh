@@ -164,7 +164,7 @@ names_outside_plait_resolve_as_before() (
         stop_process dns$server
     done
     on h1 <<<'docker network rm own; plait docker setup --undo; grep -F "[\"198.51.100.11\", " /etc/docker/daemon.json
-        rm /etc/docker/daemon.json; plait docker setup'
+        rm /etc/docker/daemon.json; plait docker setup; systemctl restart docker; plait status --wait 120'
 )
 
 apt_upgrades_without_loss() {
