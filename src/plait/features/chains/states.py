@@ -8,7 +8,6 @@ import msgspec
 from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
-from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port
@@ -110,6 +109,8 @@ async def read_unrouted(
     store: Store, chains: Iterable[Chain], functions: Iterable[Function]
 ) -> dict[str, Fault]:
     """Return a fault for each chain (by id) with an end that no router joins with one of its functions."""
+    from plait.intent.lookup.stored_view import Stored  # Listings of functions start faster without it.
+
     routing, bound = await store.snapshots([keys.ROUTERS, keys.BOUND])
     stored, ports = Stored(), list(readable(Port, bound.items))
     stored.add({key: item.value for key, item in routing.items.items()})
