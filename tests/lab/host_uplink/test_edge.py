@@ -36,8 +36,11 @@ pytestmark = pytest.mark.slow
 
 CLOSED = [f"-m conntrack --ctstate NEW -d {each} -j DROP" for each in PRIVATE]
 """The core of ufw-docker's defaults."""
-OF_SELF_CHECKS = r'"-details", "link", "show"]|"list-id"|"type", "veth"|"-4", "address", "show"|"ss"'
-"""The commands that the agent repeats by the clock, whatever containers do."""
+PERIODIC = (
+    r'"-details", "link", "show"]|"list-id"|"type", "veth"|"-4", "address", "show"|"ss"|-save"|"ruleset"'
+    r'|"wg"|"xfrm"|plait-mesh'
+)
+"""The commands that the self-checks and the mesh repeat by the clock, whatever containers do."""
 DUAL = "--ipv6", "--subnet=fd00:77::/64"
 
 
@@ -348,7 +351,7 @@ def test_a_container_without_published_ports_makes_the_agent_start_no_process(ou
 
         def started() -> list[str]:
             commands = re.findall(r'execve\("[^"]*", (\[.*?\])', trace.read_text())
-            return [each for each in commands if not re.search(OF_SELF_CHECKS, each)]
+            return [each for each in commands if not re.search(PERIODIC, each)]
 
         def is_at_rest() -> bool:
             before = started()
