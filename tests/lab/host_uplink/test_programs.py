@@ -32,7 +32,8 @@ _NGINX = """daemon off; user root; pid /tmp/pid; error_log stderr; events {} htt
 real_ip_header X-Forwarded-For; server { listen 80; location / { return 200 $remote_addr; } } }"""
 _TESTCONTAINERS = """
 from testcontainers.core.container import DockerContainer
-with DockerContainer("lab", command="httpd -f -h /", network="web").with_exposed_ports(80) as started:
+container = DockerContainer("lab", command="httpd -f -h /").with_kwargs(network="web")
+with container.with_exposed_ports(80) as started:
     url = f"http://127.0.0.1:{started.get_exposed_port(80)}"
     import subprocess
     subprocess.run(["curl", "-sS", "--noproxy", "*", "--retry", "9", "--retry-all-errors", url], check=True)

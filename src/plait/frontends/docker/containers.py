@@ -68,7 +68,7 @@ class ContainerFollower:
         self._to_inspect = [asyncio.Queue[str]() for _ in range(AT_ONCE)]
         self._starting = starting
         self._reconciler = attachments.containers
-        self._describer = Describer(site, networks, endpoints)
+        self._describer = Describer(site, networks, endpoints, self._engine)
         self._dns_servers = DnsServers(site)
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""

@@ -10,7 +10,7 @@ from plait.agent.frontend import Site
 from plait.frontends.docker import swarm
 from plait.frontends.docker.endpoints import DockerEndpoints
 from plait.frontends.docker.engine import Container as Inspected
-from plait.frontends.docker.engine import EndpointSettings
+from plait.frontends.docker.engine import DockerEngine, EndpointSettings
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
@@ -44,6 +44,7 @@ class Describer:
     site: Site
     networks: DockerNetworks
     endpoints: DockerEndpoints
+    engine: DockerEngine
 
     async def describe(
         self, container: Inspected, members: Sequence[Member]
@@ -53,14 +54,15 @@ class Describer:
         others: list[ContainerEndpoint] = []
         problems: list[Fault | str] = []
         foreign: dict[str, bool] = {}
-        """The other drivers' networks by name, and whether each has a gateway."""
+        """The other drivers' networks by name, and whether each has egress."""
         names = {joined.endpoint_id: name for name, joined in container.network_settings.networks.items()}
+        with_gateway = await self._with_gateway(container)
         for joined in container.joined:
             docker = await self.networks.find(joined.network_id)
             port = await self.endpoints.port(joined.endpoint_id)
             if docker is None:
-                foreign[names[joined.endpoint_id]] = bool(joined.gateway or joined.gateway_v6)
-            elif docker.has_docker_gateway and lacks_default_route(container):
+                foreign[names[joined.endpoint_id]] = joined in with_gateway
+            elif docker.has_docker_gateway and not with_gateway:
                 foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
                 has_egress = await is_routed_out(self.site, docker.project, docker.network, docker.external)
@@ -77,8 +79,7 @@ class Describer:
         endpoints = (*routed, *others)
         if endpoints and len(endpoints) == len(container.joined) and not foreign:
             problems += _route_problems(container, has_egress=bool(routed))
-        gateways = (names[each.endpoint_id] for each in container.joined if each.gateway or each.gateway_v6)
-        way_out = next(gateways, GATEWAY_BRIDGE)
+        way_out = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE
         if endpoints and way_out in foreign and any(each.settings.published for each in members):
             problems.append(
                 f"answers the clients of {labels.PUBLISH} by {way_out!r}, in vain: publish with -p"
@@ -97,6 +98,15 @@ class Describer:
             has_foreign_egress=any(foreign.values()),
         )
         return record, problems
+
+    async def _with_gateway(self, container: Inspected) -> list[EndpointSettings]:
+        """Return the endpoints with a gateway. That of an internal bridge (Docker 20.10) does not count."""
+        found = [each for each in container.joined if each.gateway or each.gateway_v6]
+        foreign = {each.network_id for each in found if await self.networks.find(each.network_id) is None}
+        if not foreign or await self.is_outside(container):
+            return found
+        internal = foreign.intersection(each.id for each in await self.engine.networks() if each.internal)
+        return [each for each in found if each.network_id not in internal]
 
     async def is_outside(self, container: Inspected) -> bool:
         """Whether a container has networks, but none of Plait's."""

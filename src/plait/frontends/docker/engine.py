@@ -197,6 +197,7 @@ class ListedNetwork(_ListedObject, frozen=True, kw_only=True):
 
     name: str
     labels: dict[str, str] | None = None
+    internal: bool = False
 
 
 class _ServiceSpec(_EngineObject, frozen=True, kw_only=True):
