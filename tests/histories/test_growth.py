@@ -20,9 +20,9 @@ from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch import database, tunnel_ports
 from plait.agent.switch.underlay import Vtep
-from plait.features import PARTS
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.name_index import NameIndex
+from plait.features.wiring import EXTENSIONS
 from plait.intent import Intent, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
@@ -107,7 +107,7 @@ class Host:
             dns=False,
             bridge_mappings=(BridgeMapping("office:br-office"),),
         )
-        self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1"), PARTS).driver
+        self.agent = Agent(config, store, DiskView(folder / "view"), Vtep("192.0.2.1"), EXTENSIONS).driver
         self.engine = self.agent.engine
         self.names, self.index = EntryFeed(self.engine, lambda: None), NameIndex("plait")
         self.switch = FakeSwitch()

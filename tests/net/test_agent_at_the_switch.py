@@ -14,7 +14,7 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
-from plait.agent.part import Part, Parts
+from plait.agent.part import ConnectionPart, Parts
 from plait.agent.punts.uplink_neighbours import packets_to_neighbours
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch.access import LocalSwitch, SwitchLink
@@ -47,7 +47,7 @@ def port(id: str, device: str | None = None, *, mac: str = "02:00:00:00:00:01", 
     return Port(id=id, name=id, network="red", mac=mac, host="h1", device=device, **fields)
 
 
-class Host(Part):
+class Host(ConnectionPart):
     """An engine with the parts of an agent that drive its switch."""
 
     def __init__(self, switch: Any) -> None:

@@ -15,7 +15,7 @@ from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.options.config import Config
-from plait.agent.part import Part
+from plait.agent.part import ConnectionPart, Part
 from plait.agent.planes import host_is_shutting_down
 from plait.agent.report.small_mtus import SmallMtus
 from plait.agent.state_cache_journal import DiskView
@@ -116,7 +116,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
         yield HealthChecks(engine, driver.store, services, switch=driver.switch, replica=driver.own.records)
 
 
-class Readiness(Part):
+class Readiness(ConnectionPart):
     """Notifies systemd once the switch has all flows, and no component is still `STARTING`.
 
     A user who starts the agent then finds all well, and containers that start after it find names.

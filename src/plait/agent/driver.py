@@ -23,7 +23,7 @@ from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import GatewayProbes, PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.options.config import Config
-from plait.agent.part import Part, Parts, Task
+from plait.agent.part import Part, Parts, Task, UnderlayPart
 from plait.agent.planes import ReachPlanes
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.replica.own_ports import OwnPorts
@@ -34,6 +34,7 @@ from plait.agent.report.presence import NAME, HostClaim, Presence
 from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.state_cache import RecalledView, StateCache
 from plait.agent.state_cache_journal import DiskView
+from plait.agent.supervision import run_part
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
@@ -265,7 +266,7 @@ class Driver:
     async def run(self) -> None:
         """Run until `stop` or `restart`. All parts have ended then, and write no records any more."""
         async with asyncio.TaskGroup() as root:
-            tasks = [root.create_task(part.run()) for part in self.parts.as_added]
+            tasks = [root.create_task(run_part(part, self.engine.faults)) for part in self.parts.as_added]
             await self._stop.wait()
             log.info("stopping, traffic goes on", host=self.config.host)
             for task in tasks:
@@ -341,10 +342,10 @@ class Driver:
 
     def _appear(self, underlay: Underlay, bridge: BridgeInfo) -> None:
         self._leaves_by = underlay, bridge
-        for part in self.parts:
-            underlay = part.fit_underlay(underlay)
-        for part in self.parts:
-            part.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
+        for shaper in self.parts.of(UnderlayPart):
+            underlay = shaper.fit_underlay(underlay)
+        for user in self.parts.of(UnderlayPart):
+            user.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
         here = LiveHost(
             name=self.config.host,
             vtep=underlay.address,

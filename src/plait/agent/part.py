@@ -1,7 +1,7 @@
-"""The one interface of a driver's parts, and the list by which the driver reaches them.
+"""The interface of a driver's parts, their further roles, and the list by which the driver reaches them.
 
-Rule 1: a part overrides the methods that concern it, and the driver calls them on all parts. So neither the
-driver nor the switch's code knows which parts exist.
+Rule 1: a part overrides the methods that concern it, and the driver calls them on all parts of their role. So
+neither the driver nor the switch's code knows which parts exist.
 Rule 2: parts start in the order in which they were added, and are notified in the order of their `Turn`.
 """
 
@@ -63,11 +63,13 @@ class Part:
     abilities: tuple[str, ...] = ()
     """Its entries in `LiveHost.abilities`."""
     switch_only: Sequence[SwitchOnly] = ()
+    only_observes = False
+    """No packet and no container depends on it, so the driver runs it again after an exception."""
     takes_offloads = False
     """It takes the checksums and segments that new endpoints leave to their host."""
 
     async def run(self) -> None:
-        """Work until cancelled. An exception ends the driver."""
+        """Work until cancelled. An exception ends the driver, unless the part `only_observes`."""
 
     async def leave(self, *, for_good: bool) -> None:
         """Clean up after an agent's parts have ended, the last one first. `for_good`: the host shuts down."""
@@ -84,8 +86,6 @@ class Part:
         """Return its services for packets that the switch hands over, by reason."""
         return {}
 
-    # -- the host's records
-
     def describe(self, here: LiveHost) -> LiveHost:
         """Return the host's record with this part's fields."""
         return here
@@ -93,7 +93,12 @@ class Part:
     def allow_writes(self, is_allowed: bool) -> None:
         """Write records under the host's name, or stop because another agent has that name."""
 
-    # -- the switch's database
+    def confirmed(self) -> None:
+        """Follow a portion of flows that the switch has confirmed."""
+
+
+class UnderlayPart(Part):
+    """A part that shapes or uses the path of packets below the switch's flows."""
 
     async def set_up_underlay(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Create the path of tunnels, after the bridge. Raises SwitchMisconfigured, and as `vswitch`."""
@@ -105,11 +110,15 @@ class Part:
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         """Use the bridge, which runs now. This is repeated before each `describe`."""
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
-        """Keep its ports or bridges until cancelled, which happens when the database is lost."""
-
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
         """Use these devices of uplinks, which have these MTUs."""
+
+
+class DevicePart(Part):
+    """A part that has devices at the switch, or follows those of ports."""
+
+    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        """Keep its ports or bridges until cancelled, which happens when the database is lost."""
 
     async def replace_devices(
         self, requests: Sequence[PlugRequest], attached: Callable[[str], str | None]
@@ -130,7 +139,9 @@ class Part:
     def use_ports(self, devices: Mapping[str, str | None]) -> None:
         """Note the devices by which the switch has these ports (ids) now; None: it has the port no more."""
 
-    # -- the switch's flows, in the order of a connection's life
+
+class ConnectionPart(Part):
+    """A part that follows the connection to the switch. The methods are in the order of its life."""
 
     async def prepare(self, connection: OpenFlowConnection) -> None:
         """Prepare a switch before it is sent any flows. Raises SwitchUnavailable, SwitchRefused."""
@@ -142,11 +153,18 @@ class Part:
         """Return held packets that the flows just sent can answer, to be sent to the switch again."""
         return ()
 
-    def confirmed(self) -> None:
-        """Follow a portion of flows that the switch has confirmed."""
-
     def serving(self, state: str) -> None:
         """Note that the switch has all flows that it accepts; `state` is "ok", or names the refused ones."""
+
+    def switch_lost(self) -> None:
+        """Note that the switch's flows are not known any more."""
+
+    def stuck(self, reason: str) -> None:
+        """Note a problem of the switch that only a change of the host solves."""
+
+
+class CachePart(Part):
+    """A part that keeps decisions outside of the flows, or waits until the switch has none that are old."""
 
     async def catch_up(self) -> None:
         """Return when its work besides flows follows the view, because a barrier is to be confirmed."""
@@ -157,11 +175,9 @@ class Part:
     def connections_deleted(self) -> None:
         """Forget the connections that were deleted from the switch's connection tracker."""
 
-    def switch_lost(self) -> None:
-        """Note that the switch's flows are not known any more."""
 
-    def stuck(self, reason: str) -> None:
-        """Note a problem of the switch that only a change of the host solves."""
+_ROLES = {name: role for role in Part.__subclasses__() for name in vars(role) if not name.startswith("_")}
+"""The role that declares each method."""
 
 
 class Task(Part):
@@ -188,6 +204,11 @@ class Parts:
     def add(self, *parts: Part) -> None:
         """Add parts with their subparts, before the driver runs."""
         for part in parts:
+            for name, role in _ROLES.items():
+                if callable(getattr(type(part), name, None)) and not isinstance(part, role):
+                    raise TypeError(
+                        f"{type(part).__name__}.{name} is never called: derive from {role.__name__}"
+                    )
             self.as_added.append(part)
             insort(self._in_turn, part, key=lambda each: each.turn)
             self.handlers |= part.handlers()
@@ -205,12 +226,16 @@ class Parts:
     def get(self, kind: type[P]) -> P:
         """Return the part of a class that must have been added. Raises LookupError."""
         if (part := self.find(kind)) is None:
-            raise LookupError(f"no {kind.__name__} was added before: correct the order of `FEATURES`")
+            raise LookupError(f"no {kind.__name__} was added before")
         return part
 
-    def overriding(self, method: Callable[..., object]) -> list[Part]:
-        """Return the parts that have their own version of a method of `Part`."""
-        return [part for part in self if getattr(type(part), method.__name__) is not method]
+    def of(self, role: type[P]) -> list[P]:
+        """Return the parts that have a role, in their turns."""
+        return [part for part in self if isinstance(part, role)]
+
+    def overriding(self, role: type[P], method: Callable[..., object]) -> list[P]:
+        """Return the parts that have their own version of a role's method."""
+        return [part for part in self.of(role) if getattr(type(part), method.__name__) is not method]
 
     def __iter__(self) -> Iterator[Part]:
         return iter(self._in_turn)

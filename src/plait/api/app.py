@@ -14,7 +14,6 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, Route, WebSocketRoute
 from starlette.types import Scope
 
-from plait import features
 from plait.api import protocol
 from plait.api.access.audit import AuditLog
 from plait.api.access.authentication import Authenticator
@@ -35,7 +34,7 @@ from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import RestOperation
 from plait.api.running.job import OperationRunner, Terminals
-from plait.api.websocket import SocketEndpoint, refuse_plain_request
+from plait.api.websocket import FEATURE_WEBSOCKETS, SocketEndpoint, refuse_plain_request
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
 from plait.store.api import Store
@@ -66,7 +65,7 @@ class Api:
         self._authenticator = Authenticator(store, rate)
         self._live = LiveTopology(store)
         self._operations = [RestOperation(each) for each in RESOURCES]
-        self._websockets = [handler(settings, store, audit) for handler in features.WEBSOCKETS]
+        self._websockets = [handler(settings, store, audit) for handler in FEATURE_WEBSOCKETS]
 
     async def run(self) -> None:
         """Follow the store, for ever."""

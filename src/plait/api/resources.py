@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from plait import features
+from plait.api.hooks import FEATURE_API
 from plait.api.resource import P, Resource, collection
 from plait.api.token_operations import token
 from plait.operations.cluster.host_uplink import host_uplink
@@ -131,7 +132,7 @@ _CORE = (
 )
 RESOURCES = features.merged(
     _CORE,
-    (features.Placed(resource, each.before) for each in features.API for resource in each.resources),
+    (features.Placed(resource, each.before) for each in FEATURE_API for resource in each.resources),
     lambda resource: resource.command,
 )
 

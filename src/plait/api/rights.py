@@ -9,9 +9,9 @@ Rule 3 is checked on the records of each commit, so it holds for every command a
 
 from collections.abc import Collection, Iterator
 
-from plait import features
 from plait.api.access.audit import Edit
 from plait.api.access.tokens import Caller, Role
+from plait.api.hooks import FEATURE_API
 from plait.api.problems import Forbidden
 from plait.api.resource import Resource
 from plait.model.entities import Network, Port, Subnet
@@ -95,5 +95,5 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
             is_opened |= edit.changes("has_unknown_addresses") and thing.has_unknown_addresses
             if edit.sets("address_pairs") or is_opened:
                 yield "let a port send from other addresses on a physical network"
-    for each in features.API:
+    for each in FEATURE_API:
         yield from each.privileges(edit)

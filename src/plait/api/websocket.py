@@ -20,6 +20,7 @@ from plait.api.access.authentication import Authenticator
 from plait.api.access.tokens import Caller, Token
 from plait.api.http import AdmittedRequest, bearer_token, client_address, error_response
 from plait.api.problems import EXPECTED, Malformed, Unavailable
+from plait.features import WEBSOCKETS, Hook
 from plait.operations.operation import Context
 from plait.store.api import Store
 from plait.tasks import until_one_ends
@@ -97,3 +98,6 @@ async def refuse_plain_request(admitted: AdmittedRequest) -> Response:
     raise Malformed(
         "the request is no WebSocket handshake", "let the proxy pass the headers Upgrade and Connection"
     )
+
+
+FEATURE_WEBSOCKETS: Hook[type[SocketHandler]] = Hook(WEBSOCKETS)

@@ -39,7 +39,7 @@ known from then on. `ofproto/trace` does not follow the copy.
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from plait import features
+from plait.apps.hooks import FEATURE_PORT_TAPS
 from plait.apps.qos import rate_limit
 from plait.apps.tracking import ZONE_OF_RECEIVER, PortFilter, filter_of, way_into
 from plait.flows.actions import check_mtu, tunnel_to
@@ -159,7 +159,7 @@ def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFi
         return PacketCopy(way_into(port, filter), changes_packet=False, is_last=True)
     following = Table.UNTRACKED if filter.policy else Table.DELIVER
     actions = filter.marks + OUT_PORT.set(port)
-    is_copied = any(tap.has_copies(lens, endpoint.id) for tap in features.PORT_TAPS)
+    is_copied = any(tap.has_copies(lens, endpoint.id) for tap in FEATURE_PORT_TAPS)
     if rate_limit(lens, endpoint, TrafficDirection.INGRESS) or is_copied:
         return PacketCopy(
             actions + ct(zone=ZONE_OF_RECEIVER, table=following), changes_packet=False, is_last=True

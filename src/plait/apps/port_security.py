@@ -20,9 +20,9 @@ then need a second output path. A helper bridge would need a second set of flows
 import ipaddress
 from collections.abc import Iterator
 
-from plait import features
 from plait.apps import qos
 from plait.apps.assignment import DHCPV6, DISCOVERY_BYTES
+from plait.apps.hooks import FEATURE_PORT_TAPS
 from plait.apps.tracking import filter_of
 from plait.flows.address_numbers import (
     ALL_NODES,
@@ -74,7 +74,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     # A tenant's VLAN tag would not survive the tunnel's tables: untagged frames only.
     untagged = {"in_port": port, "vlan_vid": 0}
     bounded = qos.rate_limit(lens, endpoint, TrafficDirection.EGRESS)
-    copied = b"".join(tap.on_send(lens, id) for tap in features.PORT_TAPS)
+    copied = b"".join(tap.on_send(lens, id) for tap in FEATURE_PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
     if (dscp := qos.dscp(lens, endpoint)) is not None:

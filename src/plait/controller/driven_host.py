@@ -11,7 +11,7 @@ from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
-from plait.agent.part import Part, Turn
+from plait.agent.part import ConnectionPart, Part, Turn
 from plait.agent.report.presence import HostClaim
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
@@ -20,7 +20,7 @@ from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
 from plait.controller.options import ControllerOptions
 from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
-from plait.features import PARTS
+from plait.features.wiring import EXTENSIONS
 from plait.flows.actions import tunnel_to
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
@@ -103,7 +103,7 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            extensions=[self._neighbours, *PARTS, self._frontends],
+            extensions=[self._neighbours, *EXTENSIONS, self._frontends],
             tenure=self._tenure,
         )
         async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
@@ -137,7 +137,7 @@ class DrivenHost:
             return False
 
 
-class TunnelNeighbours(Part):
+class TunnelNeighbours(ConnectionPart):
     """Has the switch at `address` resolve the next hops of tunnels before a tenant's packet needs them.
 
     The userspace datapath drops the packet that makes it resolve a neighbour. So each host is first sent a

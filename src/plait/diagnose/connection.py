@@ -15,7 +15,7 @@ from itertools import product
 
 import msgspec
 
-from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.to_outside import (
     Leaving,
     comes_back_in,
@@ -42,7 +42,7 @@ def first_packet(source: str, target: str, protocol: Protocol, number: int) -> A
 
 
 def _separation(sender: Port, receiver: Port) -> str:
-    return next(filter(None, (each.separation(sender, receiver) for each in features.DIAGNOSIS)), "")
+    return next(filter(None, (each.separation(sender, receiver) for each in FEATURE_DIAGNOSIS)), "")
 
 
 class Arrival(msgspec.Struct, frozen=True):

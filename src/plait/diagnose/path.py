@@ -12,8 +12,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from plait import features
 from plait.compile import Compiler, compile_all
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.flows import reasons
 from plait.flows.address_numbers import mac_number
 from plait.flows.alias import SERVICES_OFPORT
@@ -62,7 +62,7 @@ class SimulatedHost:
 
     def __init__(self, view: View) -> None:
         self.view = view
-        self.notes = [note for each in features.DIAGNOSIS for note in each.complete(view)]
+        self.notes = [note for each in FEATURE_DIAGNOSIS for note in each.complete(view)]
         self.compiler: Compiler = compile_all(view)
         tunnels = view.get(Tunnels, "") or Tunnels()
         self._tunnels = dict(tunnels.ofports)
@@ -137,7 +137,7 @@ class SimulatedHost:
     def return_port(self, port: str, packet: Packet) -> str | None:
         """Return the port by which a packet leaves a function that it enters at `port`, if any."""
         return next(
-            filter(None, (each.return_port(self.view, port, packet) for each in features.DIAGNOSIS)), None
+            filter(None, (each.return_port(self.view, port, packet) for each in FEATURE_DIAGNOSIS)), None
         )
 
     def drop_reason(self, trace: Trace, table: int) -> str:
@@ -147,7 +147,7 @@ class SimulatedHost:
             feature.drop_reason(self.view, flow, self.compiler.flows[flow.key].owner)
             for flow in flows
             if not flow.instructions
-            for feature in features.DIAGNOSIS
+            for feature in FEATURE_DIAGNOSIS
         )
         return next(filter(None, found), "")
 

@@ -10,8 +10,8 @@ from typing import TypeVar
 
 import msgspec
 
-from plait import features
 from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
@@ -103,7 +103,7 @@ class QuestionRecords:
             await self.at(await self.read(Port, members))
 
     def _ports_passed(self) -> set[str]:
-        return {key for each in features.DIAGNOSIS for key in each.ports_passed(self.stored)}
+        return {key for each in FEATURE_DIAGNOSIS for key in each.ports_passed(self.stored)}
 
     async def between(self, sender: Port, source: str, target: str) -> list[Port]:
         """Read the ports with these addresses or those of next hops on the path; return those at its end."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
 from plait.model.entities import Health, Port
@@ -58,7 +58,7 @@ def _other_side(stored: Stored, attempt: Attempt, direction: Direction) -> str:
         is_opened = opening(address, None, stored.own_addresses()).admits(attempt.tcp_port)
         return f"--domain {attempt.domain}" + ("" if is_opened else f" --cidr {address}")
     holders = (port for port in stored.ports.values() if address in port.ips)
-    groups = (feature.group_of(port) for port in holders for feature in features.DIAGNOSIS)
+    groups = (feature.group_of(port) for port in holders for feature in FEATURE_DIAGNOSIS)
     return next((f"--group {group}" for group in groups if group), f"--cidr {address}")
 
 

@@ -14,8 +14,8 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from plait import features
 from plait.diagnose.extension import ObjectOverview
+from plait.diagnose.hooks import FEATURE_STATUS
 from plait.diagnose.problems import (
     PUBLISHED,
     SILENT,
@@ -153,7 +153,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             yield fault_kinds.HOST_DEAD(details=details, alternative=alternative)
 
 
-_OF_FEATURES = list(features.STATUS)
+_OF_FEATURES = list(FEATURE_STATUS)
 """Imported now, because an upgrade replaces the files under a running agent."""
 
 

@@ -14,11 +14,11 @@ from ipaddress import ip_address
 
 from msgspec.structs import replace
 
-from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.connection import first_packet
 from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.path import Departure, Path, address_of
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.service import backend_addresses
@@ -99,7 +99,7 @@ async def _between(records: QuestionRecords, pair: Pair, probe: Probe) -> TraceV
     unready = await records.unready()
     tracing = _FromInside(records.stored, unready, sender, resolved, probe, is_ours_outside=is_ours)
     verdict = tracing.run()
-    for feature in features.DIAGNOSIS:
+    for feature in FEATURE_DIAGNOSIS:
         tracing.note(*await feature.trace_notes(records.store, sender, resolved.port))
     return verdict
 

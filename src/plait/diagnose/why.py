@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from plait import features
 from plait.diagnose import remedy
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
@@ -248,7 +248,7 @@ async def _completed(
     if not answer.reason:
         answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
         hosts = answer.stored.hosts.values()
-        answer.notes += tuple(note for each in features.DIAGNOSIS for note in each.caveats(hosts))
+        answer.notes += tuple(note for each in FEATURE_DIAGNOSIS for note in each.caveats(hosts))
         return _with_replaced(answer)
     # A service passes over a backend whose host has failed: that backend is no end of the connection.
     ports = answer.stored.ports
@@ -268,7 +268,7 @@ async def _refusal(store: Store, answer: WhyVerdict) -> str:
     passages = answer.there, *(each.there for each in (answer.served.choices if answer.served else ()))
     is_external = answer.entering is not None or any(_is_external(answer.stored, each) for each in passages)
     for port in filter(None, (answer.source, answer.target)):
-        for feature in features.DIAGNOSIS:
+        for feature in FEATURE_DIAGNOSIS:
             if reason := await feature.refusal(store, port, is_external=is_external):
                 return reason
     return ""
@@ -491,7 +491,7 @@ def _answer(
             notes.append("one of several next hops, chosen by a hash: the answer is the same for all of them")
         reason = there.why_not or _elsewhere(there, receiver)
         answerers = [each.port for each in there.arrivals if attempt.target in stored.ips_of(each.port)]
-        for feature in features.DIAGNOSIS if answerers else ():
+        for feature in FEATURE_DIAGNOSIS if answerers else ():
             detour = feature.detour(stored, unready, (sender, answerers[0]), attempt)
             notes += () if reason else detour.notes
             reason = reason or detour.reason

@@ -8,17 +8,17 @@ has decrypted it, from a device of the mesh.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from plait import features
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
 from plait.cluster import etcd
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor.facts import Facts, Finding, error
+from plait.features import OPENINGS, Hook
 from plait.features.encryption.kernel import mesh_path
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import version_of
@@ -31,6 +31,8 @@ from plait.net.firewall.rules import Packet
 from plait.net.host_services import digest_of
 from plait.net.netlink import device_with_address
 from plait.reach.opening import Plane
+
+FEATURE_OPENINGS: Hook[Callable[[Config], Iterable[Opening]]] = Hook(OPENINGS)
 
 RELAYS = Opening("udp", FIRST_RELAY_PORT, LAST_RELAY_PORT)
 OPEN = "plait cluster firewall"
@@ -59,7 +61,7 @@ def of_tunnel(tunnel: Tunnel) -> Opening:
 def needs(config: Config, living: Collection[LiveHost], *, is_manager: bool = False) -> Needs:
     """Return all that this host's own firewall must allow. Blocks."""
     ports = [*between_hosts(config, living), *(of_managers() if is_manager else ())]
-    ports += (each for openings in features.OPENINGS for each in openings(config))
+    ports += (each for openings in FEATURE_OPENINGS for each in openings(config))
     if config.encryption is Encryption.OFF:
         return on_underlay(config, ports)
     inside = [*_plain(config, living), Opening("udp", QUESTIONS_PORT)]

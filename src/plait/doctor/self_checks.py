@@ -41,6 +41,8 @@ _SOURCE = "self-checks"
 class SelfChecks(Part):
     """`load` reads the options anew, as the next start of the agent would. It raises ConfigError."""
 
+    only_observes = True
+
     def __init__(self, engine: Engine, load: Callable[[], Config]) -> None:
         self._engine = engine
         self._load = load

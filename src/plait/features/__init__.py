@@ -1,38 +1,18 @@
 """The optional features, one folder each, and the hooks by which they attach to the core.
 
-Rule 1: the core imports this module, and nothing from a feature's folder; `make lint` enforces that.
+The agent's parts that build on each other, such as DNS and per-port limits, use no hook: see `wiring.py`.
+
+Rule 1: the core imports this module, and nothing from a feature's folder; this module imports no layer.
 Rule 2: a feature exists because `FEATURES` names it; importing a module registers nothing.
 Rule 3: no feature can be switched off, because a host without one would ignore a part of the intent.
 Rule 4: a feature's module is imported when its hook is first used, so a command loads only what it needs.
 Rule 5: tables, registers and app numbers are declared centrally (`flows/`, `apps/catalogue.py`).
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NewType, TypeVar, cast
-
-if TYPE_CHECKING:
-    from plait.agent.driver import Extension
-    from plait.agent.options.config import Config
-    from plait.agent.options.option import FeatureOptions
-    from plait.api.resource import ApiExtension
-    from plait.api.websocket import SocketHandler
-    from plait.apps import PortTap
-    from plait.diagnose.extension import Diagnosis, ObjectOverview
-    from plait.features.chains.intent import Chains, Functions
-    from plait.features.devices.intent import Devices
-    from plait.features.https.intent import HttpRoutes
-    from plait.features.metadata.intent import GuestMetadata
-    from plait.features.mirrors.intent import Mirrors
-    from plait.manifest.kinds.objects import AnnexFields, ManifestObject
-    from plait.model.numbers import Space
-    from plait.model.view.kinds import ViewExtension
-    from plait.net.firewall.openings import Opening
-    from plait.operations.operation import Work
-    from plait.store.api import Store
-    from plait.store.kinds import RecordKind
-    from plait.store.view_loader import Source
+from typing import Any, Generic, NamedTuple, NewType, TypeVar
 
 T = TypeVar("T")
 
@@ -46,15 +26,22 @@ def load(path: str) -> Any:
     return getattr(import_module(f"{__name__}.{module}"), attribute)
 
 
-class Hook(Generic[T]):
-    """An extension point. Each feature that lists it has a value at "module:attribute" in its folder."""
+class HookPath:
+    """Each feature that lists it has a value at "module:attribute" in its folder."""
 
     def __init__(self, path: str) -> None:
         self.path = path
 
+
+class Hook(Generic[T]):
+    """The features' values at a path. The layer that calls them declares the hook, with their type."""
+
+    def __init__(self, at: HookPath) -> None:
+        self._at = at
+
     @cached_property
     def _values(self) -> list[T]:
-        return [load(f"{feature.name}.{self.path}") for feature in FEATURES if self in feature.hooks]
+        return [load(f"{feature.name}.{self._at.path}") for feature in FEATURES if self._at in feature.hooks]
 
     def __iter__(self) -> Iterator[T]:
         """Yield the features' values, in the order of `FEATURES`."""
@@ -76,35 +63,35 @@ def merged(table: Iterable[T], additions: Iterable[Placed[T]], name_of: Callable
     return tuple(entries)
 
 
-RECORDS: "Hook[Sequence[RecordKind]]" = Hook("records:KINDS")
+RECORDS = HookPath("records:KINDS")
 """Kinds of records in the store."""
-VIEW: "Hook[ViewExtension]" = Hook("view:EXTENSION")
+VIEW = HookPath("view:EXTENSION")
 """Kinds of records in a host's view, and all that a host has to follow because of them."""
-SOURCES: "Hook[type[Source]]" = Hook("view:SOURCE")
+SOURCES = HookPath("view:SOURCE")
 """A further prefix of the store that hosts follow."""
-PORT_TAPS: "Hook[PortTap]" = Hook("flows:TAP")
+PORT_TAPS = HookPath("flows:TAP")
 """Actions within the core's flows of a port. A feature's own apps are in `apps/catalogue.py`."""
-PARTS: "Hook[Extension]" = Hook("agent:parts")
+PARTS = HookPath("agent:parts")
 """Parts for the driver of an agent or of a controller."""
-OPTIONS: "Hook[type[FeatureOptions]]" = Hook("options:OPTIONS")
+OPTIONS = HookPath("options:OPTIONS")
 """Options of the agent."""
-API: "Hook[ApiExtension]" = Hook("operations:API")
+API = HookPath("operations:API")
 """REST resources, and the changes that only admins may make."""
-WEBSOCKETS: "Hook[type[SocketHandler]]" = Hook("api:HANDLER")
+WEBSOCKETS = HookPath("api:HANDLER")
 """A path of the API that takes WebSockets."""
-MANIFEST: "Hook[Sequence[Placed[type[ManifestObject]]]]" = Hook("manifest:KINDS")
+MANIFEST = HookPath("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
-PORT_FIELDS: "Hook[type[AnnexFields]]" = Hook("manifest:PORT_FIELD")
+PORT_FIELDS = HookPath("manifest:PORT_FIELD")
 """An annex of a port, as a field of the port in such files."""
-PORT_FLAGS: "Hook[Callable[[Work], Work]]" = Hook("operations:port_flags")
+PORT_FLAGS = HookPath("operations:port_flags")
 """A decorator with options of `plait port create`, which adds their values to the `settings`."""
-DIAGNOSIS: "Hook[Diagnosis]" = Hook("diagnose:DIAGNOSIS")
+DIAGNOSIS = HookPath("diagnose:DIAGNOSIS")
 """Contributions to events, `plait why` and `plait trace`."""
-STATUS: "Hook[Callable[[Store], Awaitable[Sequence[ObjectOverview]]]]" = Hook("states:overviews")
+STATUS = HookPath("states:overviews")
 """Objects whose state is a part of `plait status`."""
-OPENINGS: "Hook[Callable[[Config], Iterable[Opening]]]" = Hook("host:openings")
+OPENINGS = HookPath("host:openings")
 """Ports that the host's firewall must allow, for `plait cluster firewall`."""
-REMOVAL: "Hook[Callable[[Config], None]]" = Hook("host:remove")
+REMOVAL = HookPath("host:remove")
 """The removal of its parts from a host that leaves. Raises MachineError, NamespaceUnusable, OSError."""
 
 
@@ -129,7 +116,7 @@ class Feature(NamedTuple):
     """
 
     name: str
-    hooks: tuple[Hook[Any], ...]
+    hooks: tuple[HookPath, ...]
     commands: tuple[Command, ...] = ()
     label: str = ""
     label_options: tuple[str, ...] = ()
@@ -194,17 +181,11 @@ FEATURES = (
             ),
         ),
     ),
-    Feature("encryption", (PARTS,)),
-    Feature("direct", (PARTS,)),
-    Feature("on_demand", (PARTS,)),
-    Feature("dns", (PARTS,)),
-    Feature("domains", (VIEW, PARTS, OPTIONS)),
+    Feature("domains", (VIEW, OPTIONS)),
     Feature("plugins", (VIEW, PARTS, OPTIONS, DIAGNOSIS)),
-    Feature("fastpath", (PARTS,)),
-    Feature("port_limits", (PARTS,)),
     Feature(
         "observe",
-        (PARTS, API),
+        (API,),
         (
             Command(
                 "observe",
@@ -227,39 +208,7 @@ FEATURES = (
     ),
     Feature(
         "metrics",
-        (PARTS,),
+        (),
         (Command("metrics", "Metrics of this host, for Prometheus.", _CHECKS, "events", "audit"),),
     ),
 )
-
-
-class FeatureIntents:
-    """The features' attributes of `plait.intent.Intent`."""
-
-    store: "Store"
-    project: str
-    _vnis: "Space"
-
-    @cached_property
-    def metadata(self) -> "GuestMetadata":
-        return cast("type[GuestMetadata]", load("metadata.intent:GuestMetadata"))(self.store, self.project)
-
-    @cached_property
-    def functions(self) -> "Functions":
-        return cast("type[Functions]", load("chains.intent:Functions"))(self.store, self.project)
-
-    @cached_property
-    def chains(self) -> "Chains":
-        return cast("type[Chains]", load("chains.intent:Chains"))(self.store, self.project)
-
-    @cached_property
-    def http_routes(self) -> "HttpRoutes":
-        return cast("type[HttpRoutes]", load("https.intent:HttpRoutes"))(self.store, self.project)
-
-    @cached_property
-    def mirrors(self) -> "Mirrors":
-        return cast("type[Mirrors]", load("mirrors.intent:Mirrors"))(self.store, self.project, self._vnis)
-
-    @cached_property
-    def devices(self) -> "Devices":
-        return cast("type[Devices]", load("devices.intent:Devices"))(self.store, self.project)

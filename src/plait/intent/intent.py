@@ -8,13 +8,17 @@ from functools import cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from plait.features import FeatureIntents
 from plait.model import checks, numbers
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.numbers import Space
 from plait.store.api import Store
 
 if TYPE_CHECKING:
+    from plait.features.chains.intent import Chains, Functions
+    from plait.features.devices.intent import Devices
+    from plait.features.https.intent import HttpRoutes
+    from plait.features.metadata.intent import GuestMetadata
+    from plait.features.mirrors.intent import Mirrors
     from plait.intent.cluster.hosts import Hosts
     from plait.intent.external.floating import FloatingAddresses
     from plait.intent.external.publishing import PublishedPorts
@@ -37,18 +41,18 @@ if TYPE_CHECKING:
     from plait.intent.services.services import Services
 
 
-def _part(path: str, *needs: str) -> Any:
+def _part(path: str, *needs: str, package: str = "intent") -> Any:
     """Declare a part by its "module:class". It gets the store, the project, and these further attributes."""
     module, _, name = path.partition(":")
 
     def create(intent: "Intent") -> Any:
-        part = getattr(import_module(f"plait.intent.{module}"), name)
+        part = getattr(import_module(f"plait.{package}.{module}"), name)
         return part(intent.store, intent.project, *(getattr(intent, each) for each in needs))
 
     return cached_property(create)
 
 
-class Intent(FeatureIntents):
+class Intent:
     """The networks, ports, routers, groups, services and so on of one project; the hosts of the cluster.
 
     Every method raises `IntentError` (refused in the current state), `Invalid` (a value that can't be) or
@@ -76,6 +80,12 @@ class Intent(FeatureIntents):
     services: "Services" = _part("services.services:Services")
     declarations: "Declarations" = _part("services.declarations:Declarations", "backends", "published")
     backends: "Backends" = _part("services.backends:Backends")
+    metadata: "GuestMetadata" = _part("metadata.intent:GuestMetadata", package="features")
+    functions: "Functions" = _part("chains.intent:Functions", package="features")
+    chains: "Chains" = _part("chains.intent:Chains", package="features")
+    http_routes: "HttpRoutes" = _part("https.intent:HttpRoutes", package="features")
+    mirrors: "Mirrors" = _part("mirrors.intent:Mirrors", "_vnis", package="features")
+    devices: "Devices" = _part("devices.intent:Devices", package="features")
 
     def __init__(self, store: Store, *, project: str = DEFAULT_PROJECT, vnis: Space | None = None) -> None:
         """`vnis`: those that networks and routers get without asking for one (default 4096 to 16777215)."""
@@ -97,7 +107,7 @@ class Intent(FeatureIntents):
 
         An upgrade replaces the files under a running agent, which must not import some of the new ones.
         """
-        for name, part in (vars(Intent) | vars(FeatureIntents)).items():
+        for name, part in vars(Intent).items():
             if isinstance(part, cached_property):
                 getattr(self, name)
 

@@ -94,6 +94,11 @@ REFUSED_RECORD = FaultKind(
 REFUSED_ANNOUNCEMENT = FaultKind(
     "announcement-refused", "{refusal}", "upgrade this host, or correct the host or router that announces it"
 )
+FAILED_OBSERVER = _warning(
+    "observer-failed",
+    "the agent's part {part} has failed and starts again, {error}",
+    "traffic goes on; report this with the file of 'plait bundle'",
+)
 NEWER_COPY = _warning(
     "standby-newer",
     "the store lacks changes that {file} has",

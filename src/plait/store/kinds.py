@@ -12,7 +12,6 @@ from functools import cache, cached_property, lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
-from plait import features
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
@@ -24,6 +23,7 @@ from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
 from plait.store.api import Revision, Store, Write
+from plait.store.hooks import FEATURE_RECORDS
 from plait.store.identity import HeldHost
 from plait.store.relations import refers_to
 
@@ -251,7 +251,7 @@ def folder_of(key: str) -> str:
 def all_kinds() -> Iterator[RecordKind]:
     """Yield the core's kinds, and then the features', which are imported only if the caller gets that far."""
     yield from _CORE
-    for kinds in features.RECORDS:
+    for kinds in FEATURE_RECORDS:
         yield from kinds
 
 

@@ -24,7 +24,6 @@ from typing import ClassVar, TypeVar
 
 from msgspec.structs import replace
 
-from plait import features
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Port
@@ -36,6 +35,7 @@ from plait.model.view.records import Change, Key, KeyKind, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.store import keys
+from plait.store.hooks import FEATURE_SOURCES
 from plait.store.kinds import all_kinds, kind_at
 
 Items = Mapping[str, bytes | None]
@@ -367,7 +367,7 @@ _CORE: tuple[type[Source], ...] = (
 
 def flow_sources() -> tuple[type[Source], ...]:
     """Return the kinds of sources from which flows follow. An agent has more (`agent/feeds/sources.py`)."""
-    return *_CORE, *(each for each in features.SOURCES if each.has_flows)
+    return *_CORE, *(each for each in FEATURE_SOURCES if each.has_flows)
 
 
 class ViewLoader:

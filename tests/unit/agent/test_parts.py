@@ -4,19 +4,23 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import AsyncMock
 
+import pytest
 from tests.unit.agent.scene import running
 
+from plait.agent import supervision
 from plait.agent.agent import Agent
 from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
+from plait.agent.faults import Faults
 from plait.agent.options.config import Config
-from plait.agent.part import Part, Parts
+from plait.agent.part import Part, Parts, Task
 from plait.agent.punts.dispatch import PuntService
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
-from plait.features import PARTS
+from plait.features.wiring import EXTENSIONS
 from plait.flows.punt import Punt
 from plait.store.memory import MemoryStore
 
@@ -44,7 +48,8 @@ async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last
     config = Config(host="h1", underlay_address="192.0.2.1", state_dir=tmp_path, ovs_rundir=tmp_path)
     with closing(DiskView(tmp_path / "view")) as disk:
         kinds = [
-            type(part) for part in Agent(config, MemoryStore(), disk, Vtep("192.0.2.1"), PARTS).driver.parts
+            type(part)
+            for part in Agent(config, MemoryStore(), disk, Vtep("192.0.2.1"), EXTENSIONS).driver.parts
         ]
     assert [each.__name__ for each in kinds if each.confirmed is not Part.confirmed] == [
         "WaitingPackets",
@@ -71,6 +76,29 @@ async def test_the_part_of_an_extension_runs_answers_and_is_notified(tmp_path: P
             await added.has_started.wait()
             await added.may_write.wait()
     assert await driver.parts.handlers["added"]({}) == "here"
+
+
+def test_a_method_of_a_role_that_the_part_lacks_is_refused() -> None:
+    class Forgetful(Part):
+        def switch_lost(self) -> None: ...
+
+    with pytest.raises(TypeError, match="derive from ConnectionPart"):
+        Parts(Forgetful())
+
+
+async def test_only_an_observer_outlives_its_exception(monkeypatch) -> None:
+    monkeypatch.setattr(supervision, "RESTART_AFTER_S", 0)
+    monkeypatch.setattr(supervision, "WELL_AFTER_S", 0)
+    faults, reports = Faults("h1"), asyncio.Queue()
+    faults.on_change = reports.put_nowait
+    part = Task(run := AsyncMock(side_effect=[KeyError("first"), KeyError("second"), None]))
+    with pytest.raises(KeyError, match="first"):
+        await supervision.run_part(part, faults)
+    part.only_observes = True
+    await supervision.run_part(part, faults)
+    assert run.await_count == 3
+    assert "KeyError('second')" in reports.get_nowait()[0].text
+    assert await asyncio.wait_for(reports.get(), 30) == ()
 
 
 def test_all_services_for_a_reason_get_the_packet_and_the_first_answer_counts() -> None:

@@ -9,16 +9,16 @@ import pytest
 
 import plait
 from plait import features
-from plait.features import FEATURES, Hook, Placed, merged
+from plait.features import FEATURES, Hook, HookPath, Placed, merged
 
 SOURCE = Path(plait.__file__).parent
 
 
 def test_the_list_has_every_folder_with_exactly_the_hooks_that_it_implements() -> None:
     """A hook that is implemented and not listed would be ignored."""
-    hooks = [each for each in vars(features).values() if isinstance(each, Hook)]
+    hooks = [each for each in vars(features).values() if isinstance(each, HookPath)]
 
-    def implements(folder: Path, hook: Hook[object]) -> bool:
+    def implements(folder: Path, hook: HookPath) -> bool:
         module, _, name = hook.path.partition(":")
         file = folder / f"{module}.py"
         return file.exists() and bool(
@@ -27,8 +27,10 @@ def test_the_list_has_every_folder_with_exactly_the_hooks_that_it_implements() -
 
     folders = (file.parent for file in SOURCE.glob("features/*/__init__.py"))
     found = {folder.name: {hook.path for hook in hooks if implements(folder, hook)} for folder in folders}
-    assert found == {feature.name: {hook.path for hook in feature.hooks} for feature in FEATURES}
-    assert all(list(hook) for hook in hooks)
+    assert found == {name: set() for name in found} | {
+        feature.name: {hook.path for hook in feature.hooks} for feature in FEATURES
+    }
+    assert all(list(Hook(hook)) for hook in hooks)
 
 
 def test_entries_for_one_place_of_a_table_keep_their_order() -> None:

@@ -16,7 +16,6 @@ from collections.abc import Callable, Collection, Iterable
 
 import structlog
 
-from plait import features
 from plait.agent.faults import Faults
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
@@ -27,6 +26,7 @@ from plait.model.view.needs import Needs
 from plait.model.view.records import Attachment, Change, Uplinks
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, Conflict, KeyAt, Put, Store, Write
+from plait.store.hooks import FEATURE_SOURCES
 from plait.store.reads import portions
 from plait.store.view_loader import GroupSource, Items, RecordDecoder, Source, ViewLoader, flow_sources
 
@@ -123,7 +123,7 @@ AGENT_SOURCES = (
     *flow_sources(),
     PortsSource,
     ExternalSource,
-    *(each for each in features.SOURCES if not each.has_flows),
+    *(each for each in FEATURE_SOURCES if not each.has_flows),
 )
 
 

@@ -59,6 +59,8 @@ class _Echo(NamedTuple):
 class PathProbes(Part):
     """Probes the paths to other hosts."""
 
+    only_observes = True
+
     def __init__(self, engine: Engine, switch: SwitchLink) -> None:
         self._engine = engine
         self._switch = switch
@@ -148,6 +150,8 @@ class UnheardHosts(Part):
     declared dead.
     """
 
+    only_observes = True
+
     def __init__(
         self, engine: Engine, inspect: Inspect, *, leased: Callable[[], Iterable[LiveHost]], port: int
     ) -> None:
@@ -188,6 +192,8 @@ class GatewayProbes(Part):
     A probe is an ARP request or a neighbour solicitation from this host's own address and MAC there, as the
     packets of endpoints leave: so a provider's switch that drops unknown MACs drops the probe, too.
     """
+
+    only_observes = True
 
     def __init__(self, engine: Engine, switch: SwitchLink) -> None:
         self._engine = engine

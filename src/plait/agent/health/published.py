@@ -41,6 +41,8 @@ class _Container(NamedTuple):
 class PublishedListeners(Part):
     """Checks the published ports of this host's containers, and reports to `engine.faults`."""
 
+    only_observes = True
+
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._started_at: dict[_Container, float] = {}

@@ -25,7 +25,7 @@ from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
 from plait.agent.host_uplink.missed_rules import missed_rules
 from plait.agent.host_uplink.ports import HeldPorts
 from plait.agent.options.config import Config
-from plait.agent.part import Part, Turn
+from plait.agent.part import DevicePart, Turn
 from plait.intent.errors import NotUp, Taken
 from plait.model.entities import LiveHost
 from plait.model.external import Publication
@@ -93,7 +93,7 @@ def leave(config: Config) -> None:
     remove_from_kernel(owner_of(config))
 
 
-class HostUplink(Part):
+class HostUplink(DevicePart):
     """The host uplink's reconciler. `on_addresses` is called when the result of `describe` changes."""
 
     turn = Turn.DATAPATH

@@ -11,7 +11,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from plait import features
 from plait.agent.options.cluster import ClusterOptions, HostOptions
 from plait.agent.options.option import (
     ConfigError,
@@ -26,11 +25,14 @@ from plait.agent.options.port_limits import PortLimitOptions
 from plait.agent.options.services import MetricsOptions, ServiceOptions
 from plait.agent.options.switch import SwitchOptions
 from plait.agent.options.underlay import DirectOptions, EncryptionOptions
+from plait.features import OPTIONS, Hook
 from plait.model.entities import Transport
 from plait.model.mesh import Encryption
 from plait.model.segments import DirectLink
 from plait.model.topology import span
 from plait.reach.opening import Plane
+
+FEATURE_OPTIONS: Hook[type[FeatureOptions]] = Hook(OPTIONS)
 
 DEFAULT_FILE = Path("/etc/plait/plait.toml")
 CLUSTER_FILE = Path("/etc/plait/cluster.toml")
@@ -59,7 +61,7 @@ class LogFormat(StrEnum):
 if TYPE_CHECKING:
     _OfFeatures = FeatureOptions
 else:
-    _OfFeatures = type("OfFeatures", (*reversed([*features.OPTIONS]), FeatureOptions), {})
+    _OfFeatures = type("OfFeatures", (*reversed([*FEATURE_OPTIONS]), FeatureOptions), {})
 
 
 # A dataclass takes the fields of its last base first, so the host's options are listed first.
@@ -95,7 +97,7 @@ class Config(
         self.check_switch()
         self.check_services()
         self.check_encryption()
-        for each in features.OPTIONS:
+        for each in FEATURE_OPTIONS:
             each.check(self)
         self.check_cluster()
         self.check_metrics()

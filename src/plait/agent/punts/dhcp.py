@@ -4,9 +4,9 @@ import ipaddress
 
 import structlog
 
-from plait import features
 from plait.agent.engine import Engine, ViewCache
 from plait.agent.punts.dispatch import Punted
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.lens import Lens
 from plait.protocols import dhcp, dhcpv6
 from plait.protocols.assignment import Assignment, assignment_of
@@ -67,7 +67,7 @@ def _leases(lens: Lens, ofport: int) -> Leases | None:
         return None
     on = network.id
     subnets = with_resolvers(lens, network)
-    served = [address for each in features.VIEW for address in each.on_link(lens, port)]
+    served = [address for each in FEATURE_VIEW for address in each.on_link(lens, port)]
     routers, mtu_bytes = lens.interfaces_on(on), lens.mtu_bytes(network)
     return leases_of(port, network, subnets, routers, mtu_bytes, served=served)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import ConnectionPart
 from plait.agent.punts.router_advertisements import Send
 from plait.model.entities import Port
 from plait.model.view.records import Attachment, Key
@@ -29,7 +29,7 @@ PAUSE_S = 1.0
 """Between rounds of so many, whose answers stay within the meter of reports."""
 
 
-class EndpointQueries(Part):
+class EndpointQueries(ConnectionPart):
     """Schedules and sends the queries to this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:

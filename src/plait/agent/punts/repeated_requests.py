@@ -8,7 +8,7 @@ The repeated question passes all flows, port security included, as if the endpoi
 from time import monotonic
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import ConnectionPart
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps import l2, resolve
 from plait.flows.pipeline import Table
@@ -20,7 +20,7 @@ from plait.wire.openflow.actions import resubmit
 from plait.wire.resolution import decode_question
 
 
-class RepeatedRequests(Part):
+class RepeatedRequests(ConnectionPart):
     """Holds unanswered requests, and repeats them when the switch has their answers."""
 
     def __init__(self, engine: Engine) -> None:

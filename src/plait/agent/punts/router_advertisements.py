@@ -12,7 +12,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine, ViewCache
-from plait.agent.part import Part
+from plait.agent.part import ConnectionPart
 from plait.agent.punts.dispatch import Punted
 from plait.model.entities import Network, Port
 from plait.model.view.lens import Lens
@@ -36,7 +36,7 @@ Send = Callable[[bytes, bytes], Awaitable[None]]
 """Puts a frame out by actions; does nothing while there is no switch."""
 
 
-class RouterAdvertisements(Part):
+class RouterAdvertisements(ConnectionPart):
     """Schedules and sends the router advertisements of this host's endpoints."""
 
     def __init__(self, engine: Engine, send: Send) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Parts, Turn
+from plait.agent.part import CachePart, Parts, Turn
 from plait.agent.switch.access import SwitchLink
 from plait.model.entities import Barriers, LiveHost
 from plait.model.policy import AddressGroup, Group
@@ -28,7 +28,7 @@ from plait.retry import Retry
 log = structlog.get_logger("plait.flows")
 
 
-class BarrierReport(Part):
+class BarrierReport(CachePart):
     """Calls `on_confirmed` with the barriers of all groups here whenever packets obey new ones.
 
     `rundir`: the switch's run directory; None: it is out of reach, so its cache can't be awaited.
@@ -74,7 +74,7 @@ class BarrierReport(Part):
             if self._wanted == self._confirmed or not self._has_all_flows():
                 continue
             reached = dict(self._wanted)
-            for part in self._parts.overriding(Part.catch_up):
+            for part in self._parts.overriding(CachePart, CachePart.catch_up):
                 await part.catch_up()
             try:
                 await self._revalidated()

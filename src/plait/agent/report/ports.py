@@ -15,7 +15,7 @@ import msgspec
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Turn
+from plait.agent.part import ConnectionPart, Turn
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.report.port_state import PortEvaluator, PortVerdict
 from plait.model import codec
@@ -31,7 +31,7 @@ from plait.store.api import Delete, Item, Put, Store, StoreError, Write
 log = structlog.get_logger("plait.ports")
 
 
-class Reporting(Part):
+class Reporting(ConnectionPart):
     """The task that announces endpoints and writes the ports' statuses."""
 
     turn = Turn.REPORTS

@@ -17,7 +17,7 @@ from pathlib import Path
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import CachePart, Parts
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
@@ -60,12 +60,12 @@ class Conntrack:
     """
 
     def __init__(
-        self, engine: Engine, access: SwitchAccess, rundir: str | None, parts: Iterable[Part] = ()
+        self, engine: Engine, access: SwitchAccess, rundir: str | None, parts: Parts | None = None
     ) -> None:
         self._rundir = rundir
         self._engine = engine
         self._access = access
-        self._parts = parts
+        self._parts = parts or Parts()
 
     async def delete(self, gone: Gone) -> Sequence[ModError]:
         """Delete connections; return the switch's refusals. Raises SwitchUnavailable."""
@@ -81,7 +81,7 @@ class Conntrack:
             try:
                 return await _delete_in_switch(connection, gone)
             finally:
-                for part in self._parts:
+                for part in self._parts.of(CachePart):
                     part.connections_deleted()
 
 

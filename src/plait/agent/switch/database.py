@@ -17,7 +17,7 @@ from plait.agent.engine import Engine
 from plait.agent.faults import Faults
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
-from plait.agent.part import Part, Parts
+from plait.agent.part import ConnectionPart, DevicePart, Part, Parts, UnderlayPart
 from plait.agent.switch.access import SwitchAccess, SwitchLink
 from plait.agent.switch.conntrack import Zones
 from plait.agent.switch.host_services import HostServicesPlace
@@ -135,7 +135,11 @@ class SwitchDatabase(Part):
 
     def _devices_of(self, port: str, own: str) -> Iterable[str]:
         """Return the devices by which the switch may have a port."""
-        return own, subport_device(port), *(each for part in self._parts for each in part.devices_for(own))
+        return (
+            own,
+            subport_device(port),
+            *(each for part in self._parts.of(DevicePart) for each in part.devices_for(own)),
+        )
 
     def _ambiguity(self, port: Port) -> str | None:
         """Return why an interface that names this port is not plugged in: it names another one, too."""
@@ -164,7 +168,7 @@ class SwitchDatabase(Part):
             except SwitchTrouble as error:
                 reason = str(error)
                 if isinstance(error, SwitchMisconfigured):
-                    for part in self._parts:
+                    for part in self._parts.of(ConnectionPart):
                         part.stuck(reason)
             self._engine.components.set(COMPONENT, reason)
             if reconnect.is_new(reason):
@@ -176,7 +180,7 @@ class SwitchDatabase(Part):
         bridge = await vswitch.ensure_bridge(dataclasses.replace(self._config, services=services))
         self._unsealed |= set() if services is None else {services}
         self._is_userspace = bridge.datapath_type == USERSPACE
-        for part in self._parts:
+        for part in self._parts.of(UnderlayPart):
             await part.set_up_underlay(vswitch, is_userspace=self._is_userspace)
         self._on_bridge(self._access.underlay(vswitch, self._underlay_address), bridge)
         _warn_of_shared_zones(vswitch, self._engine.faults)
@@ -187,7 +191,7 @@ class SwitchDatabase(Part):
         self._all_dirty = True
         self._wake.set()
         self._unflushed.clear()
-        keepers = self._parts.overriding(Part.carry_out)
+        keepers = self._parts.overriding(DevicePart, DevicePart.carry_out)
         await until_one_ends(
             self._receive(vswitch),
             self._carry_out(vswitch),
@@ -250,7 +254,7 @@ class SwitchDatabase(Part):
         self._engine.change(changes)
 
     def _use_ports(self, devices: Mapping[str, str | None]) -> None:
-        for part in self._parts:
+        for part in self._parts.of(DevicePart):
             part.use_ports(devices)
 
     def _watched(self, vswitch: Vswitch) -> list[Change]:
@@ -297,7 +301,7 @@ class SwitchDatabase(Part):
         if change.uplink_ofports is not None:
             changes.append(self._uplinks(change.uplink_ofports))
         if change.uplink_devices is not None:
-            for part in self._parts:
+            for part in self._parts.of(UnderlayPart):
                 part.use_uplinks(change.uplink_devices)
         if change.services_ofport is not None:
             changes.append(self._host_services(change.services_ofport or None))
@@ -382,7 +386,7 @@ class SwitchDatabase(Part):
                 self._refused.pop(id, None)
             if gone:
                 await vswitch.unplug(gone)
-                for part in self._parts:
+                for part in self._parts.of(DevicePart):
                     await part.unplugged(gone)
             await self._seal()
             await self._plug(vswitch, wanted, requested)
@@ -441,7 +445,7 @@ class SwitchDatabase(Part):
         """Return the requests with the devices that the switch is to have, and those that can't be met."""
         led = [each for each in requests if not each.is_subport]
         failures: list[PlugFailure] = []
-        for part in self._parts.overriding(Part.replace_devices):
+        for part in self._parts.overriding(DevicePart, DevicePart.replace_devices):
             outcomes = await part.replace_devices(led, vswitch.device_of)
             led = [each for each in outcomes if isinstance(each, PlugRequest)]
             failures += (each for each in outcomes if isinstance(each, PlugFailure))

@@ -7,13 +7,13 @@ loses no packets.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Turn
+from plait.agent.part import CachePart, Parts, Turn, UnderlayPart
 from plait.agent.switch.access import SwitchLink
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import takes_missed_packets
@@ -49,7 +49,7 @@ NOT_TAKEN = (
 )
 
 
-class CachedFlows(Part):
+class CachedFlows(UnderlayPart):
     """Flushes the switch's cached flows after its OpenFlow flows have changed.
 
     Open vSwitch caches the result of its flows for every kind of packet, and checks the cache when flows
@@ -63,10 +63,10 @@ class CachedFlows(Part):
 
     turn = Turn.DATAPATH
 
-    def __init__(self, target: str, switch: SwitchLink, parts: Iterable[Part] = ()) -> None:
+    def __init__(self, target: str, switch: SwitchLink, parts: Parts | None = None) -> None:
         self._target = target
         self._switch = switch
-        self._parts = parts
+        self._parts = parts or Parts()
         self._wake = asyncio.Event()
 
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
@@ -99,13 +99,13 @@ class CachedFlows(Part):
             took_s.append(clock() - began)
             self._switch.flushed = sent
             if not self._switch.is_cache_stale:
-                for part in self._parts:
+                for part in self._parts.of(CachePart):
                     part.cache_flushed()
             reconnect.connected()
             await asyncio.sleep(PAUSE * min(took_s))
 
 
-class SwitchSockets(Part):
+class SwitchSockets(UnderlayPart):
     """Sets the sockets by which the userspace datapath reads devices.
 
     `rundir`: the switch's run directory. Each of `filters` returns those of some sockets.
@@ -167,7 +167,7 @@ class SwitchSockets(Part):
                 self._on_problem()
 
 
-class KernelPackets(Part):
+class KernelPackets(UnderlayPart):
     """Checks that Open vSwitch receives upcalls, the packets that miss the kernel datapath's flow cache.
 
     Version 3.1.0 does not if it started within 10 s of the machine's boot: it counts no processor then, and

@@ -17,7 +17,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
-from plait.agent.part import Part, Parts
+from plait.agent.part import ConnectionPart, Part, Parts
 from plait.agent.switch.access import SwitchAccess, SwitchLink, why_not
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
@@ -96,7 +96,7 @@ class FlowProgramming(Part):
             except (SwitchUnavailable, SwitchRefused) as error:
                 reason = str(error)
             self._engine.components.set(COMPONENT, reason)
-            for part in self._parts:
+            for part in self._parts.of(ConnectionPart):
                 part.switch_lost()
             if reconnect.is_new(reason):
                 log.warning("switch lost, connecting again", reason=reason)
@@ -105,13 +105,13 @@ class FlowProgramming(Part):
         """Change nothing on this switch until it exits, because another version may replace it."""
         log.error("switch can't be used", reason=reason)
         self._engine.components.set(COMPONENT, reason)
-        for part in self._parts:
+        for part in self._parts.of(ConnectionPart):
             part.stuck(reason)
         async for _ in connection.events():
             pass
 
     async def _serve(self, connection: OpenFlowConnection) -> None:
-        for part in self._parts:
+        for part in self._parts.of(ConnectionPart):
             await part.prepare(connection)
         await connection.monitor()
         self._dump_wanted = True
@@ -133,7 +133,7 @@ class FlowProgramming(Part):
                 finally:
                     self._engine.switch_rests.set()
             self._engine.components.set(COMPONENT, state := self._refusals() or "ok")
-            for part in self._parts:
+            for part in self._parts.of(ConnectionPart):
                 part.serving(state)
             self._confirm()
             await self._engine.work.wait()
@@ -158,7 +158,7 @@ class FlowProgramming(Part):
             self._repair_flow(event)
         if self._switch.connection is None:
             self._switch.connection = connection
-            for part in self._parts:
+            for part in self._parts.of(ConnectionPart):
                 part.switch_connected()
         log.info(
             "switch connected",
@@ -195,7 +195,7 @@ class FlowProgramming(Part):
             self._switch.sent += len(mods)
             self._engine.switch.committed()
             log.debug("flows applied", mods=len(mods))
-            for question in [each for part in self._parts for each in part.answerable()]:
+            for question in [each for part in self._parts.of(ConnectionPart) for each in part.answerable()]:
                 await connection.packet_out(question.frame, question.actions, question.in_port)
             if self._engine.switch.in_step(each.key for each in SCAFFOLD):
                 self._confirm()

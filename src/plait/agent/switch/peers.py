@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import DevicePart
 from plait.model.entities import LiveHost
 from plait.model.routers import Router
 from plait.model.view.records import Change, PeerPorts, PeerStates
@@ -24,7 +24,7 @@ from plait.net.vswitch.types import PeerPort
 log = structlog.get_logger("plait.peers")
 
 
-class Peers(Part):
+class Peers(DevicePart):
     """The reconciler of the ports with BFD sessions."""
 
     def __init__(self, engine: Engine, *, interval_ms: int) -> None:

@@ -16,7 +16,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import HOSTS
-from plait.agent.part import Part
+from plait.agent.part import DevicePart
 from plait.model.collectors import Collector, Encapsulation, collector_of
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.tunnels import Tunnel, needed, own_ports
@@ -46,7 +46,7 @@ _NEEDS_GRE = "the userspace datapath can't use ERSPAN together with GRE networks
 _COLLECTOR_TAKEN = "another program on this host uses the UDP port: choose another one for the collector"
 
 
-class TunnelPorts(Part):
+class TunnelPorts(DevicePart):
     """The reconciler of the switch's tunnel ports.
 
     `configured`: UDP ports by transport; the others are chosen here. `on_arrival` gets

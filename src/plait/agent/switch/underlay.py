@@ -16,7 +16,7 @@ import msgspec
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import Part, UnderlayPart
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
@@ -77,7 +77,7 @@ class _Neighbour(msgspec.Struct):
         return self.lladdr is not None and not {"PERMANENT", "NOARP"} & set(self.state)
 
 
-class UnderlayNeighbours(Part):
+class UnderlayNeighbours(UnderlayPart):
     """Keeps neighbours resolved; an unanswered request costs only a tenant's first packet.
 
     `next_hop`: the one by which all other hosts are reached, if it is the same for all.

@@ -8,7 +8,7 @@ Rule 1: until the view is complete no uplink is removed: a network that is not k
 from collections.abc import Iterator, Mapping
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import DevicePart
 from plait.model.entities import Network
 from plait.model.segments import place_of
 from plait.model.view.records import KeyKind
@@ -18,7 +18,7 @@ from plait.net.vswitch.types import UplinkPort
 _USES: tuple[KeyKind, ...] = ("ports of network", "gateways to", "publications")
 
 
-class Vlans(Part):
+class Vlans(DevicePart):
     """The reconciler of VLAN uplinks. `bridges` has the operator's bridge for each physical network."""
 
     def __init__(self, engine: Engine, bridges: Mapping[str, str]) -> None:

@@ -2,16 +2,17 @@
 
 import asyncio
 import subprocess
+from collections.abc import Callable
 from contextlib import suppress
 
 import click
 
-from plait import features
 from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
 from plait.cluster.services import MachineError
 from plait.cluster.standby import Copies
+from plait.features import REMOVAL, Hook
 from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
@@ -24,6 +25,8 @@ from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
 from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.vswitch.index import OWNED
+
+FEATURE_REMOVAL: Hook[Callable[[Config], None]] = Hook(REMOVAL)
 
 
 def leave_mesh(config: Config) -> None:
@@ -41,7 +44,7 @@ def leave_mesh(config: Config) -> None:
         if link.belongs_to(uplink.owner_of(config)):
             run(*_vsctl(config), "--if-exists", "del-port", link.TO_SWITCH, may_fail=True)
         uplink.leave(config)
-        for remove in features.REMOVAL:
+        for remove in FEATURE_REMOVAL:
             remove(config)
         # The resolver outlives its agent, but not its socket.
         socket_of(config).unlink(missing_ok=True)

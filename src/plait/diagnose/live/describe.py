@@ -1,6 +1,6 @@
 """The summary of one object, as a function of records."""
 
-from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.live import summaries
 from plait.diagnose.live.summaries import RecordLens, identity, port_key
 from plait.diagnose.status import HostOverview
@@ -63,7 +63,7 @@ def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
         case Publication():
             return _published(lens, record)
         case Entity():
-            return next(filter(None, (each.describe(lens, record) for each in features.DIAGNOSIS)), None)
+            return next(filter(None, (each.describe(lens, record) for each in FEATURE_DIAGNOSIS)), None)
     return None
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Literal, Union
 import msgspec
 
 from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.live.describe import describe
 from plait.diagnose.live.summaries import CORE_SUMMARIES, RecordLens, Summary, kind_of, visible
 from plait.model.checks import Invalid
@@ -26,7 +27,7 @@ from plait.store.kinds import COPY, kind_at
 EventAction = Literal["created", "changed", "deleted", "present"]
 
 _SUMMARIES = features.merged(
-    CORE_SUMMARIES, (each for feature in features.DIAGNOSIS for each in feature.summaries), kind_of
+    CORE_SUMMARIES, (each for feature in FEATURE_DIAGNOSIS for each in feature.summaries), kind_of
 )
 KINDS = tuple(map(kind_of, _SUMMARIES))
 """All kinds of summaries, each after those that it refers to."""

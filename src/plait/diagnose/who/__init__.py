@@ -6,8 +6,8 @@ outside.py  clients that come by floating IPs, published ports and routed IPv6
 
 import msgspec
 
-from plait import features
 from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
 from plait.intent.errors import counted
@@ -56,7 +56,7 @@ async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
         notes.append("machines on its physical network are left out, because Plait does not know them")
     senders = [each for each in senders if each.id not in unready]
     inside = sources(stored, check, port, senders, only)
-    for feature in features.DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
+    for feature in FEATURE_DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
         proxies = list(filter(feature.group_of, senders))
         for site, number in await feature.sites_at(store, port) if proxies else ():
             reaching = sources(stored, check, port, proxies, TrafficFilter(Protocol.TCP, number))

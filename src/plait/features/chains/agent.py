@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
-from plait.agent.part import Part, SwitchOnly
+from plait.agent.part import DevicePart, Part, SwitchOnly
 from plait.features.chains.model import CHAINS, CLASSIFIES, STEPS_OF_PORT, Member, Step
 from plait.features.chains.probes import MemberProbes
 from plait.features.chains.returning import ReturningMembers
@@ -136,7 +136,7 @@ def _patch(name: str, peer: str, number: int) -> dict[str, Any]:
     return {"name": name, "type": "patch", "options": {"peer": peer}, "ofport_request": number}
 
 
-class Applications(Part):
+class Applications(DevicePart):
     """The reconciler of the applications' bridges."""
 
     def __init__(self, engine: Engine) -> None:

@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.driver import Driver
-from plait.agent.part import Part, Task
+from plait.agent.part import DevicePart, Part, Task
 from plait.features.devices import host
 from plait.features.devices.model import (
     DEVICES,
@@ -54,7 +54,7 @@ FIREWALLED = FaultKind(
 )
 
 
-class DeviceServer(Part):
+class DeviceServer(DevicePart):
     """Ends the tunnels of this host's devices."""
 
     abilities = DEVICES, SEVERAL_NETWORKS

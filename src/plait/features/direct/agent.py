@@ -20,16 +20,15 @@ With the host's MAC or address, the operator's bridge would need Plait's flows.
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from time import monotonic
 from typing import Literal
 
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.driver import Driver
 from plait.agent.engine import Engine
-from plait.agent.part import Part
+from plait.agent.part import ConnectionPart, Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
@@ -78,14 +77,7 @@ Dump = Callable[[int, int], Awaitable[list[FlowStats] | None]]
 """Returns the flows with a cookie, under a mask; None without a switch."""
 
 
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield the parts, also without a link: they then remove what the state cache has of a former one."""
-    engine, switch, link = driver.engine, driver.switch, driver.config.direct_link
-    yield LinkPresence(engine, link, switch.put_out)
-    yield NumberedConnections(engine, switch.put_out, switch.flows_with, is_wanted=link is not None)
-
-
-class LinkPresence(Part):
+class LinkPresence(ConnectionPart):
     """Announces this host on the link, and resolves its gateways.
 
     If `link` is None, this host takes no part, regardless of its state cache.

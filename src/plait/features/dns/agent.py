@@ -41,24 +41,19 @@ _Asker = tuple[int, Datagram]
 """The port that a query came by, and the query."""
 
 
-def parts(driver: Driver) -> list[Part]:
-    """Return DNS for a host with or without an agent."""
-    return [Dns(driver)]
-
-
 class Dns(Part):
     """The host's resolver, if the options want one, and its counters."""
 
-    def __init__(self, driver: Driver) -> None:
-        engine, config, services = driver.engine, driver.config, driver.parts.find(HostServicesPlace)
-        ask = NameLookups(engine, driver.parts.get(Inquiries)).answer
+    def __init__(self, driver: Driver, services: HostServicesPlace | None, inquiries: Inquiries) -> None:
+        engine, config = driver.engine, driver.config
+        ask = NameLookups(engine, inquiries).answer
         self.hooks = NameHooks()
         self._socket = socket_of(config)
-        self._resolver: ResolverSupervisor | InProcessResolver | None = None
+        self.resolver: ResolverSupervisor | InProcessResolver | None = None
         if driver.rundir is None:
-            self._resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask, self.hooks)
+            self.resolver = InProcessResolver(engine, driver.switch, settings_of(config), ask, self.hooks)
         elif services is not None and config.dns:
-            self._resolver = ResolverSupervisor(
+            self.resolver = ResolverSupervisor(
                 engine,
                 namespace=services.place.namespace,
                 socket=self._socket,
@@ -67,15 +62,11 @@ class Dns(Part):
                 ask=ask,
                 hooks=self.hooks,
             )
-        self.subparts = () if self._resolver is None else (self._resolver,)
-
-    @property
-    def has_resolver(self) -> bool:
-        return self._resolver is not None
+        self.subparts = () if self.resolver is None else (self.resolver,)
 
     async def run(self) -> None:
         """End the resolver that an agent with other options may have left behind."""
-        if self._resolver is None:
+        if self.resolver is None:
             await end_resolver(self._socket)
 
     async def leave(self, *, for_good: bool) -> None:
@@ -86,7 +77,7 @@ class Dns(Part):
         return {"status": self._add_counters}
 
     async def _add_counters(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
-        report = Report() if self._resolver is None else self._resolver.report
+        report = Report() if self.resolver is None else self.resolver.report
         answer.update(
             questions_answered=report.answered,
             questions_forwarded=report.forwarded,

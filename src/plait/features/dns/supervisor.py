@@ -19,7 +19,7 @@ import structlog
 from plait import __version__
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
-from plait.agent.part import Part
+from plait.agent.part import CachePart
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.hooks import NameHooks
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
@@ -53,7 +53,7 @@ _CHECK_EVERY_S = 5.0
 """Whether the namespace is still the one in which the resolver listens."""
 
 
-class ResolverSupervisor(Part):
+class ResolverSupervisor(CachePart):
     """Starts and feeds the resolver. `report` is the resolver's last one.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False. `on_queries` gets the

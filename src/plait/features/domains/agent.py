@@ -10,7 +10,7 @@ is refused.
 import asyncio
 import math
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 import structlog
@@ -71,16 +71,12 @@ NO_EXPIRY = FaultKind(
 )
 
 
-def parts(driver: Driver) -> Iterator[Part]:
-    yield DomainRules(driver)
-
-
 class DomainRules(Part):
     """The learned addresses of one host."""
 
     abilities = DOMAIN_RULES, DOMAIN_OPTIONS
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, dns: Dns) -> None:
         self._engine, self._view, self._switch = driver.engine, driver.engine.view, driver.switch
         self._rundir = driver.rundir
         self._grace_s = driver.config.of(DomainOptions).domain_grace_s
@@ -90,9 +86,8 @@ class DomainRules(Part):
         self._confirmed, self._has_addresses = asyncio.Event(), asyncio.Event()
         self._evicting = asyncio.Lock()
         self._logs = TokenBuckets(LOGGED_PER_S, 1 / LOGGED_PER_S)
-        dns = driver.parts.get(Dns)
         dns.hooks.open, dns.hooks.on_refused = self._open, self._log_refusal
-        self._has_resolver = dns.has_resolver
+        self._has_resolver = dns.resolver is not None
         self._engine.on_dirty(self._on_dirty, endpoints=False)
         self._report_unused_rules()
 

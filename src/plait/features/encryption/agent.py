@@ -10,7 +10,6 @@ Rule 2: the agent begins anew for each stage, which costs no packet: its address
 """
 
 import asyncio
-from collections.abc import Iterator
 
 import structlog
 
@@ -30,13 +29,6 @@ log = structlog.get_logger("plait.mesh")
 
 LOOK_EVERY_S = 1.0
 _NOWHERE = "nowhere"
-
-
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield the mesh and its migration, if `choose_vtep` has entered the mesh."""
-    if isinstance(driver.vtep, MeshVtep):
-        yield (mesh := Mesh(driver, driver.vtep))
-        yield Migration(driver, driver.vtep, mesh)
 
 
 class Migration(Part):

@@ -26,7 +26,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.driver import Driver
-from plait.agent.part import Part
+from plait.agent.part import UnderlayPart
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
 from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path
@@ -78,7 +78,7 @@ SESSION_S = 180.0
 """WireGuard's REJECT_AFTER_TIME."""
 
 
-class Mesh(Part):
+class Mesh(UnderlayPart):
     """Keeps this host's WireGuard device, its peers, routes and guards, and its record in the store.
 
     `mtu_bytes`: the largest packet that the mesh carries.

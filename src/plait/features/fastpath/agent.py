@@ -23,7 +23,7 @@ from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.options.switch import FastPathMode
-from plait.agent.part import Addition, Part, Turn
+from plait.agent.part import Addition, CachePart, ConnectionPart, Turn, UnderlayPart
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import entries, veth
 from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, unmapped
@@ -56,13 +56,7 @@ _Entrance = tuple[int, int, int]
 """An OpenFlow port, the MAC of the sender and a VNI."""
 
 
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield the fast path, if the switch is on this machine."""
-    if (sockets := driver.parts.find(SwitchSockets)) is not None:
-        yield FastPath(driver, sockets)
-
-
-class FastPath(Part):
+class FastPath(CachePart, ConnectionPart, UnderlayPart):
     """The fast path of this host."""
 
     turn = Turn.DATAPATH

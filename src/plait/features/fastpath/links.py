@@ -30,7 +30,7 @@ from functools import partial
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, SwitchOnly
+from plait.agent.part import DevicePart, Part, SwitchOnly
 from plait.apps.qos import dscp, rate_limit
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.programs import Programs
@@ -77,7 +77,7 @@ def _linkable(devices: Iterable[str]) -> dict[str, LinkState]:
     return {device: state for device, state in states.items() if state and state.kind in veth.KINDS}
 
 
-class FastPathLinks(Part):
+class FastPathLinks(DevicePart):
     """The links of this host's ports: none until there are programs.
 
     `place` names this agent among those of the machine; `on_gone` is called after a link was removed.

@@ -22,7 +22,7 @@ import structlog
 
 from plait.agent.driver import Driver
 from plait.agent.health.probing import open_socket
-from plait.agent.part import Part
+from plait.agent.part import CachePart, Part
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.forward.flows import EndpointPath, paths
 from plait.features.forward.records import (
@@ -62,7 +62,7 @@ def parts(driver: Driver) -> Iterator[Part]:
         yield Forwarding(driver, place)
 
 
-class Forwarding(Part):
+class Forwarding(CachePart):
     """Follows this host's requests, and runs a task for each."""
 
     abilities = (FORWARDS,)

@@ -74,9 +74,9 @@ Readings = Mapping[tuple[str, Hashable], int]
 """Counters of flows or meters, each by its label and its identity."""
 
 
-def parts(driver: Driver) -> Iterator[Part]:
+def metrics_parts(driver: Driver, guards: FrameGuards | None) -> Iterator[Part]:
     """Yield the host's samples, and their HTTP server if the options name an address."""
-    host, config = HostMetrics(driver), driver.config
+    host, config = HostMetrics(driver, guards), driver.config
     yield host
     if config.metrics_address is not None:
         pages: dict[str, Collect] = {
@@ -89,6 +89,8 @@ def parts(driver: Driver) -> Iterator[Part]:
 
 class MetricsServer(Part):
     """Serves `pages`, by path, at an IP address and port. `on_state` gets "ok" or the problem."""
+
+    only_observes = True
 
     def __init__(
         self,
@@ -176,7 +178,7 @@ def _state(host: HostOverview) -> str:
 class HostMetrics(Part):
     """Collects the samples from a driver's parts."""
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, guards: FrameGuards | None) -> None:
         self._engine = driver.engine
         self._handlers = driver.parts.handlers
         self._statuses = driver.reporting.statuses
@@ -185,7 +187,7 @@ class HostMetrics(Part):
         self._switch = driver.switch
         self._gossip = driver.planes.inspect.get("gossip")
         self._rundir = driver.rundir
-        self._guards = driver.parts.find(FrameGuards)
+        self._guards = guards
         self._counters = SwitchCounters(driver.engine)
         self._alone = asyncio.Lock()
 

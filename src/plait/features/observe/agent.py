@@ -10,17 +10,15 @@ Rule 3: the first report is written when the switch counts, so no drop after tha
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import aclosing, suppress
 
 import structlog
 
-from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.access import SwitchLink
 from plait.apps.observing import counter
-from plait.features.dns.agent import Dns
 from plait.features.dns.hooks import NameHooks
 from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName, ResolvedName
 from plait.features.observe.names import ResolvedNames
@@ -47,14 +45,6 @@ log = structlog.get_logger("plait.observe")
 
 TICK_S = 0.05
 _NO_SWITCH = "its switch is not connected"
-
-
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield the part that answers observers, and give it the switch's samples."""
-    yield (
-        observations := Observations(driver.engine, driver.store, driver.switch, driver.parts.get(Dns).hooks)
-    )
-    driver.parts.punts.on_sample = observations.receive
 
 
 class Observations(Part):

@@ -17,13 +17,11 @@ from time import monotonic
 from typing import Any
 
 from plait.agent.api.calls import Handler
-from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.options.cluster import ClusterOptions
-from plait.agent.part import Part
-from plait.agent.punts.learning import Learning
+from plait.agent.part import ConnectionPart, Part
 from plait.agent.switch.access import SwitchLink
 from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES, SPARING
 from plait.compile import cookie, cookies_of
@@ -55,16 +53,7 @@ Guests keep a neighbour's MAC for up to 50 s (RFC 4861, section 10), and learn o
 """
 
 
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield on-demand lookup, and connect it to the parts that depend on it."""
-    lookup = OnDemandLookup(driver.engine, driver.store, driver.reach, driver.config, driver.switch)
-    driver.intent.unwatched = lookup.networks.wanted
-    driver.parts.punts.on_paused = lookup.packets.hold
-    driver.parts.get(Learning).ask_first = lookup.inquiries.ask_first
-    yield lookup
-
-
-class OnDemandLookup(Part):
+class OnDemandLookup(ConnectionPart):
     """Its `subparts` must start in their order."""
 
     def __init__(

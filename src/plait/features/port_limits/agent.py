@@ -17,21 +17,17 @@ leave without NAT. The kernel walks a list for each new connection in a limited 
 
 import asyncio
 import re
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Mapping, Set
 from time import monotonic
 
 import structlog
 
-from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import conntrack_room
-from plait.features.dns.supervisor import ResolverSupervisor
-from plait.features.fastpath.agent import FastPath
 from plait.features.port_limits.fairness import OPENS_AGAIN, crowded
-from plait.features.port_limits.frames import FrameGuards
-from plait.features.port_limits.throttling import FloodDetector, ThrottledPorts, ThrottlingReport, tenant_at
+from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost
 from plait.model.faults import FaultKind
@@ -59,19 +55,6 @@ UNCOUNTED = FaultKind(
     "run 'plait doctor'",
     is_warning=True,
 )
-
-
-def parts(driver: Driver) -> Iterator[Part]:
-    """Yield the limits, and connect them to the packets and queries that they count."""
-    throttled = ThrottledPorts(driver.engine)
-    yield (floods := FloodDetector(driver.engine, throttled, driver.config.flood_percent / 100))
-    yield ThrottlingReport(driver.engine.view, driver.switch)
-    driver.parts.punts.on_punt = floods.count
-    if (resolver := driver.parts.find(ResolverSupervisor)) is not None:
-        resolver.on_queries = floods.count_queries
-    if (fast_path := driver.parts.find(FastPath)) is not None:
-        yield FrameGuards(driver, fast_path.links)
-        yield ConnectionLimits(driver.engine, throttled, driver.config)
 
 
 class ConnectionLimits(Part):

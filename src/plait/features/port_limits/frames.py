@@ -22,10 +22,9 @@ from typing import Any, NamedTuple
 import structlog
 from msgspec.structs import replace
 
-from plait import features
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
-from plait.agent.part import Addition, Part, Turn
+from plait.agent.part import Addition, DevicePart, Turn, UnderlayPart
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import guard, veth
 from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
@@ -33,6 +32,7 @@ from plait.features.fastpath.links import FastPathLinks
 from plait.features.port_limits.drops import RecentDrops
 from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key, ResolvedEndpoint
 from plait.net import links
 from plait.net.threads import to_its_end
@@ -42,7 +42,7 @@ from plait.tasks import wait_at_most
 log = structlog.get_logger("plait.shares")
 
 _ANY_SOURCE, _LINK_LOCAL = "::/0", "fe80::/64"
-_FORWARDING = [kind for each in features.VIEW for kind in each.forwarding_sets]
+_FORWARDING = [kind for each in FEATURE_VIEW for kind in each.forwarding_sets]
 _OF_PORTS = "station", "port", "subports", *_FORWARDING
 
 UNLIMITED = FaultKind(
@@ -140,19 +140,19 @@ class _Guarded(NamedTuple):
     ifindex: int
 
 
-class FrameGuards(Part):
+class FrameGuards(DevicePart, UnderlayPart):
     """The guards of the ports without a fast path link, and the `limits` of all ports."""
 
     turn = Turn.DATAPATH
 
-    def __init__(self, driver: Driver, fast_path: FastPathLinks) -> None:
+    def __init__(self, driver: Driver, fast_path: FastPathLinks, sockets: SwitchSockets) -> None:
         self._driver = driver
         self._engine = driver.engine
         self.limits = FrameLimits(driver.engine)
         self._rates = Rates(*driver.config.first_packets_per_s)
         self._fast_path = fast_path
         fast_path.on_device = self.limits.use_device
-        self._sockets = driver.parts.get(SwitchSockets)
+        self._sockets = sockets
         self._sockets.filters.append(self._filters)
         self._guard: Guard | None = None
         self._is_kernel = False

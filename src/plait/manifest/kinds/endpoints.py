@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, Self
 
 from msgspec import structs
 
-from plait import features
 from plait.fields import table
 from plait.fields.ports import PAIR, PortFields
 from plait.fields.services import NO_CHECK, PORT, ServiceFields, check_text
@@ -17,6 +16,7 @@ from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs, parse_pair
 from plait.intent.services.backend_spec import parse_key
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_health, parse_port
+from plait.manifest.kinds.hooks import FEATURE_PORT_FIELDS
 from plait.manifest.kinds.objects import (
     AnnexFields,
     Entities,
@@ -87,7 +87,7 @@ class AddressedObject(NamedObject):
         return replace(self, addresses=kept, subnets=tuple(missing))
 
 
-ANNEXES = {table.annex.kind: table for table in features.PORT_FIELDS}
+ANNEXES = {table.annex.kind: table for table in FEATURE_PORT_FIELDS}
 """The tables of the features' fields of a port, by the field's name."""
 
 if TYPE_CHECKING:

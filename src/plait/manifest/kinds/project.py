@@ -11,6 +11,7 @@ from plait import features
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.expectations import ExpectationObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
+from plait.manifest.kinds.hooks import FEATURE_MANIFEST
 from plait.manifest.kinds.objects import Entities, ManifestObject, ObjectKey, Objects
 from plait.manifest.kinds.policy import (
     AddressGroupObject,
@@ -51,9 +52,7 @@ _CORE: tuple[type[ManifestObject], ...] = (
     FloatingObject,
     PublishedObject,
 )
-KINDS = features.merged(
-    _CORE, (each for kinds in features.MANIFEST for each in kinds), lambda each: each.kind
-)
+KINDS = features.merged(_CORE, (each for kinds in FEATURE_MANIFEST for each in kinds), lambda each: each.kind)
 """An object refers only to kinds before its own, or to its own."""
 
 RANK = {each.kind: rank for rank, each in enumerate(KINDS)}

@@ -11,8 +11,8 @@ from ipaddress import IPv4Address, IPv6Address
 from itertools import product
 from typing import Any, NamedTuple
 
-from plait import features
 from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.traffic import ALL_PACKETS, BITS, Packets, Traffic, TrafficEnd, paths_between
@@ -116,9 +116,7 @@ class ProjectJudge:
 
     @cached_property
     def sites(self) -> dict[str, Site]:
-        return {
-            site.name: site for feature in features.DIAGNOSIS for site in feature.sites(self.entities.own)
-        }
+        return {site.name: site for feature in FEATURE_DIAGNOSIS for site in feature.sites(self.entities.own)}
 
     def proxies(self, site: Site) -> list[Party]:
         """Return the senders of the connections to a site's backends."""

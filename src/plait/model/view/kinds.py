@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from plait import features
 from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
@@ -15,6 +14,7 @@ from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import slots_of
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.indexes import number_outside, twins
 from plait.model.view.records import (
     Attachment,
@@ -256,4 +256,4 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
 @cache
 def view_kinds() -> Mapping[type[ViewRecord], ViewKind]:
     """Return the core's kinds, and the features'."""
-    return {**_CORE, **{type: kind for each in features.VIEW for type, kind in each.kinds.items()}}
+    return {**_CORE, **{type: kind for each in FEATURE_VIEW for type, kind in each.kinds.items()}}

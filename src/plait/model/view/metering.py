@@ -8,10 +8,10 @@ a floating IP with rate limits whose endpoint is local        --> "floating/<id>
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from plait import features
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos, TrafficDirection
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key
 from plait.model.view.view import View
 
@@ -32,7 +32,7 @@ def of_floating(floating: str, way: TrafficDirection) -> str:
 
 def meters_wanted(view: View) -> Iterator[str]:
     """The owners that need a number."""
-    for each in features.VIEW:
+    for each in FEATURE_VIEW:
         yield from each.meters(view)
     for port in view.members(*PORTS).values():
         if isinstance(port, Port) and port.qos is not None:

@@ -21,12 +21,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait import features
 from plait.model.collectors import Collector
 from plait.model.external import AT_FLOATING
 from plait.model.routers import Peering, Router, StaticRoute
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.view import View
 
 _EVERYTHING = (Span(4, 0, 0), Span(6, 0, 0))
@@ -74,7 +74,7 @@ def needs(
     wanted = published.union(*(services(network) for network in routed.joined | behind.joined))
     backends = _backends(view, published)
     joined = routed.joined.union(
-        targets, backends, routing.joined, behind.joined, *(each.networks(view) for each in features.VIEW)
+        targets, backends, routing.joined, behind.joined, *(each.networks(view) for each in FEATURE_VIEW)
     )
     networks = joined | routed.networks | routing.networks | behind.networks | outside
     return Needs(routers | routing.routers, joined, networks, wanted)
@@ -199,4 +199,4 @@ class _Search:
 
 def collectors(view: View) -> set[Collector]:
     """Return the collectors that this host sends copies to."""
-    return {collector for each in features.VIEW for collector in each.collectors(view)}
+    return {collector for each in FEATURE_VIEW for collector in each.collectors(view)}

@@ -6,7 +6,6 @@ The same view and the same numbers before give the same numbers after.
 
 from collections.abc import Iterable, Iterator
 
-from plait import features
 from plait.model.entities import Network
 from plait.model.external import HostSnatAddresses
 from plait.model.numbers import Space, assign
@@ -14,6 +13,7 @@ from plait.model.policy import Group
 from plait.model.routers import Router
 from plait.model.services import Backend, Service
 from plait.model.view.direct import numbers_of
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.kinds import Numbering
 from plait.model.view.metering import LIMITED, may_differ, meters_wanted
 from plait.model.view.records import Change, DirectHere, Key, KeyKind, Number, Uplinks
@@ -148,7 +148,7 @@ _SPACES = (
 
 def _numberings() -> Iterator[Numbering]:
     yield from _SPACES
-    for each in features.VIEW:
+    for each in FEATURE_VIEW:
         yield from each.numberings
 
 

@@ -15,7 +15,6 @@ Rule 3: the view allocates no numbers; they arrive as records (`Number`).
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
-from plait import features
 from plait.model.dns_names import names_of_port
 from plait.model.entities import (
     MAX_MTU_BYTES,
@@ -33,6 +32,7 @@ from plait.model.segments import DirectLink
 from plait.model.services import Service
 from plait.model.topology import Route
 from plait.model.view.direct import usable_links
+from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.host_variants import HostVariants
 from plait.model.view.indexes import Indexes, Members, holders, of_endpoint
 from plait.model.view.islands import Islands, joined_by, network_key
@@ -75,8 +75,8 @@ class View:
         self.leads = 0
         self._kinds = view_kinds()
         self._owners = {kind.key: type for type, kind in self._kinds.items() if kind.owns_flows and kind.key}
-        self._owning_sets = (*_OWNING_SETS, *(kind for each in features.VIEW for kind in each.owning_sets))
-        self._port_sets = [kind for each in features.VIEW for kind in each.port_sets]
+        self._owning_sets = (*_OWNING_SETS, *(kind for each in FEATURE_VIEW for kind in each.owning_sets))
+        self._port_sets = [kind for each in FEATURE_VIEW for kind in each.port_sets]
         self._records: dict[type[ViewRecord], dict[str, ViewRecord]] = {type: {} for type in self._kinds}
         self._indexes = Indexes()
         self.topology = Islands(self._records[Router], self._indexes)

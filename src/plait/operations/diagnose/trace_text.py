@@ -9,7 +9,7 @@ from functools import partial
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
-from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.features.observe.rows import LiveRow, live_lines, live_reason, live_row
 from plait.intent.errors import some
 from plait.model.entities import TransportChoice
@@ -154,7 +154,7 @@ def _between(
 
 def _function(verdict: "TraceVerdict", port: str) -> str:
     stored = verdict.stored
-    function = next(filter(None, (each.name_behind(stored, port) for each in features.DIAGNOSIS)))
+    function = next(filter(None, (each.name_behind(stored, port) for each in FEATURE_DIAGNOSIS)))
     return f"{function}, out of port {stored.name_of('station', port)!r}"
 
 

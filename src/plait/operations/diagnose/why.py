@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 
-from plait import features
+from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.operations.diagnose.why_text import (
@@ -133,7 +133,7 @@ async def _verdict(
     from plait.operations.diagnose.agent_knowledge import knowledge_of_agent
 
     store, project = context.store, context.project
-    for feature in features.DIAGNOSIS if context.agent_view is None else ():
+    for feature in FEATURE_DIAGNOSIS if context.agent_view is None else ():
         if answer := await feature.why_name(store, project, to, question, source=source, client=client):
             return answer
     if client is not None:

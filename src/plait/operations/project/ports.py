@@ -1,15 +1,15 @@
 """`plait port`."""
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from ipaddress import ip_address
 
 import click
 from msgspec import structs
 
-from plait import features
 from plait.diagnose.missing_address import missing_address
+from plait.features import PORT_FLAGS, Hook
 from plait.fields.ports import NO_ADDRESS_CONFLICT, STATES, PortDetails, PortFields, PortRow, port_rows
 from plait.fields.table import NamedRow
 from plait.intent import Intent, PortSpec
@@ -30,6 +30,8 @@ from plait.operations.operation import (
 )
 from plait.operations.project.counters import counts_text, drops_text, port_counters
 from plait.operations.results import Columns, Details, Result, Table, detailed, named
+
+FEATURE_PORT_FLAGS: Hook[Callable[[Work], Work]] = Hook(PORT_FLAGS)
 
 NUMBER = "{n}"
 _SHARED_FLAGS = (
@@ -70,7 +72,7 @@ PORTS = Collection(port, Port, lambda intent: intent.ports, _rows, PortRow)
 
 
 def _feature_flags(work: Work) -> Work:
-    for add_flags in features.PORT_FLAGS:
+    for add_flags in FEATURE_PORT_FLAGS:
         work = add_flags(work)
     return work
 

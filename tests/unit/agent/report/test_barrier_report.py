@@ -3,7 +3,7 @@
 import asyncio
 
 from plait.agent.engine import Engine
-from plait.agent.part import Part, Parts
+from plait.agent.part import CachePart, Parts
 from plait.agent.report.barriers import BarrierReport
 from plait.agent.switch.access import SwitchLink
 from plait.model.policy import Group
@@ -13,7 +13,7 @@ from plait.model.view.records import Change
 async def test_a_part_catches_up_before_a_barrier_is_confirmed() -> None:
     engine, switch, steps = Engine("h1"), SwitchLink(), asyncio.Queue[object]()
 
-    class Resolver(Part):
+    class Resolver(CachePart):
         async def catch_up(self) -> None:
             await asyncio.sleep(0)
             steps.put_nowait("caught up")

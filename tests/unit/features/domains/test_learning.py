@@ -20,7 +20,7 @@ from plait.features.dns.feed import _restriction
 from plait.features.dns.resolver.outside_answers import OpenAddresses
 from plait.features.domains import agent, own_addresses
 from plait.features.domains.view import DomainAddress
-from plait.features.on_demand import agent as on_demand
+from plait.features.wiring import core_parts
 from plait.model.domains import with_public_addresses
 from plait.model.entities import DhcpOption, FixedAddress, LiveHost, Network, Port, Problem, Subnet
 from plait.model.mesh import MeshHost
@@ -49,7 +49,7 @@ class Host:
             access=LocalSwitch(f"unix:{folder}/db.sock", f"unix:{folder}/bridge.sock"),
             last_view=disk,
             boot="",
-            extensions=[on_demand.parts, lambda driver: [Dns(driver)], agent.parts],
+            extensions=[core_parts],
         )
         driver.switch.connection = object()
         self.engine, self.part = driver.engine, driver.parts.get(agent.DomainRules)

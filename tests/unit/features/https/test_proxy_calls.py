@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from plait import features
 from plait.agent.api.calls import NotNow
 from plait.agent.faults import Components, Faults
 from plait.agent.options.config import Config
+from plait.cli.cluster.removal import FEATURE_REMOVAL
 from plait.features.https import host, unit
 from plait.features.https.agent import ProxyCalls
 from plait.features.https.settings import ProxySettings, settings_file, unfinished_file
@@ -108,7 +108,7 @@ async def test_a_second_set_up_that_fails_leaves_the_first_in_force(config: Conf
 def test_a_host_that_leaves_loses_its_proxy_by_the_hook(config: Config, file, monkeypatch) -> None:
     stopped = []
     monkeypatch.setattr(unit, "remove", lambda: stopped.append(unit.UNIT))
-    assert host.remove in features.REMOVAL
+    assert host.remove in FEATURE_REMOVAL
     file(config).touch()
     for _ in range(2):
         host.remove(config)
