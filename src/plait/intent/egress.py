@@ -79,6 +79,7 @@ async def enable_host_uplink(store: Store) -> Network:
         host_uplink.NAME,
         subnets=tuple(host_uplink.SUBNETS.values()),
         physical=host_uplink.PHYSICAL,
+        is_host_routed=True,
     )
     try:
         return await find_host_uplink(store) or await create()

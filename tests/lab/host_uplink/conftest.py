@@ -56,14 +56,6 @@ def plait(host: LabHost, *arguments: str, status: int | None = 0) -> str:
     return done.stdout + done.stderr
 
 
-def route_by_default(lab: Lab) -> None:
-    async def switch(intent):
-        uplink = await egress.enable_host_uplink(intent.store)
-        await egress.route_engines_networks(intent.store, uplink, is_host_routed=True)
-
-    lab.frontend.run(switch)
-
-
 def state(host: LabHost) -> str:
     """Return the state of the host uplink; "" while the agent has none."""
     try:
@@ -170,7 +162,6 @@ def all_engines(lab: Lab) -> Engines:
 
 @pytest.fixture
 def engines(lab: Lab, all_engines: Engines) -> Iterator[Engines]:
-    route_by_default(lab)
     yield all_engines
     clear(all_engines)
     assert lab.frontend.run(lambda intent: intent.networks.list()) == []

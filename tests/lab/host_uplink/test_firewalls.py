@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.host_uplink.conftest import Servers, connected, route_by_default, soon, state
+from tests.lab.host_uplink.conftest import Servers, connected, soon, state
 from tests.lab.host_uplink.edge import PRIVATE, Stage
 from tests.lab.host_uplink.judge import HOST_GATEWAY
 from tests.lab.host_uplink.servers import is_silent, serving
@@ -66,7 +66,6 @@ def firewalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tupl
         monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
         lab.start_agents(docker=True)
         lab.enable_host_uplink()
-        route_by_default(lab)
         for servers in connected(lab, "10.0.0.0/24", "fd00:10::/64"):
             servers.publish(PortNumber(8080, 80), servers.one, host="h1")
             yield servers, str(tmp_path / "on-h1")
