@@ -77,6 +77,8 @@ def _privileges(edit: Edit, external: Collection[str], vnis: Space) -> Iterator[
     match thing := edit.thing:
         case Network() if thing.physical is not None or thing.id in external:
             yield "create, change or delete a network on a physical network"
+        case Network() if edit.sets("is_host_routed", "reaches_metadata"):
+            yield "route a network to the hosts, or to their cloud's metadata service"
         case Subnet() if thing.network in external:
             yield "create, change or delete a subnet of a physical network"
         case Network() | Router() if edit.sets("import_targets", "export_targets"):

@@ -103,6 +103,18 @@ class NetworkFields:
         Flag("--internal/--no-internal", set="Whether the network is isolated."),
         stored="is_internal",
     )
+    host_routed: bool = option(
+        False,
+        "Whether hosts see its endpoints' own addresses on the host uplink.",
+        stored="is_host_routed",
+        is_pruned=False,
+    )
+    cloud_metadata: bool = option(
+        False,
+        "Whether it reaches the metadata service of its hosts' cloud.",
+        stored="reaches_metadata",
+        is_pruned=False,
+    )
     reach: ReachMode = option(
         ReachMode.ALL,
         "Whether hosts know all endpoints, or look them up on demand.",

@@ -31,6 +31,11 @@ network create web --transport geneve --mtu 1400 --title "no: #1"
 network set web --import-target 65000:10 --export-target 65000:20
 network create vault --internal --reach ask
 network set vault --disabled
+network create seen --subnet 10.88.0.0/24
+router create up
+router interface add up 10.88.0.0/24
+router set-gateway up host
+host-uplink set seen --routed --metadata
 network create out --physical office --vlan 7 --subnet 192.0.2.0/24
 network create racks --segment a/1 --segment b/2 --vrf campus
 subnet create 10.7.0.0/24 --network racks --physical a --no-gateway --no-dhcp
@@ -156,7 +161,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_plait = {"extra", "project", "sequence", "namespace", "barrier", "awaited", "host_number", "is_shared"}
     of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
     of_engines |= {"is_declared", "containers", "other_ports"}  # Of HTTP routes; groups' are set above.
-    of_engines |= {"pod", "of_device", "tap_owner"}
+    of_engines |= {"pod", "of_device", "tap_owner", "foreign_networks", "has_foreign_egress", "is_secondary"}
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
