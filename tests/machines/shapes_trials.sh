@@ -5,6 +5,7 @@ all_trials() {
     the_package_is_installed_beside_containers
     the_switch_lacks_its_module
     a_vpc_runs_the_shop
+    the_shop_is_deployed_without_the_store
     the_others_join
     every_pair_has_its_best_path
     every_pair_takes_large_orders
@@ -94,6 +95,16 @@ a_vpc_runs_the_shop() {
     within 120 "the shop answers" quietly at far curl -fsm 5 http://203.0.113.12:8080/api/health
     a_visitor_buys
     has_mtu 'h1 h2' 8871
+}
+
+the_shop_is_deployed_without_the_store() {
+    say "h1's store is off, and h2 takes its half of the shop down and up"
+    on h1 <<<'systemctl stop plait-etcd'
+    on h2 <<<'cd shop; ./docker-compose --progress quiet down -t 0; ./docker-compose --progress quiet up -d --no-deps api worker web'
+    within 120 "the shop answers" quietly at far curl -fsm 5 http://203.0.113.12:8080/api/health
+    a_visitor_buys
+    on h1 <<<'! systemctl is-active plait-etcd && systemctl start plait-etcd'
+    is_well h1
 }
 
 has_mtu() { # $1: hosts, $2: the MTU of their containers
