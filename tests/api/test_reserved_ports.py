@@ -1,4 +1,4 @@
-"""The ports of the hosts that a member may not publish."""
+"""The ports of the hosts that a member may not publish, and the routes that it may not add."""
 
 import asyncio
 from types import SimpleNamespace
@@ -44,3 +44,11 @@ def test_a_member_gets_no_reserved_port_and_the_doctor_names_those_that_it_has(t
         admin.ok("PATCH", "/host-uplink", {"loopback": False})
         assert [publish(member, number).status_code for number in ("6379", "80")] == [201, 403]
         member.ok("DELETE", "ports/web")
+
+
+def test_only_an_admin_opens_the_hosts_or_their_metadata_service_by_a_file(tmp_path):
+    with serving(tmp_path) as served:
+        for field in ("host-routed", "cloud-metadata"):
+            request = {"files": [f"networks: {{web: {{{field}: true}}}}"]}
+            assert "may not route" in served.client("member", "default")("POST", "apply", request).text
+            served.client("admin", "default").ok("POST", "apply", request)
