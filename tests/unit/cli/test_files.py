@@ -31,9 +31,10 @@ network create web --transport geneve --mtu 1400 --title "no: #1"
 network set web --import-target 65000:10 --export-target 65000:20
 network create vault --internal --reach ask
 network set vault --disabled
-network create seen --subnet 10.88.0.0/24
+network create seen
+subnet create 10.88.0.0/24 --network seen --name seen
 router create up
-router interface add up 10.88.0.0/24
+router interface add up seen
 router set-gateway up host
 host-uplink set seen --routed --metadata
 network create out --physical office --vlan 7 --subnet 192.0.2.0/24
