@@ -30,7 +30,8 @@ from plait.store.api import Store
 
 _TYPES = {
     "features.chains.intent": "ChainSettings FunctionSettings",
-    "features.chains.model": "Chain ChainEnd Classifier Function FunctionMode Member OnFailure PortRange",
+    "features.chains.model": "Chain ChainEnd Classifier Function FunctionMode Member MemberContainer "
+    "OnFailure PortRange",
     "features.devices.model": "Device DevicePort",
     "features.https.model": "BackendProtocol HttpRoute RouteOptions",
     "features.metadata.model": "Metadata MetadataSettings",

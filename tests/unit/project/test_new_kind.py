@@ -17,13 +17,13 @@ STEPS = {
     "model/entities.py": {"ANNEX_FLAGS = ": TYPE},
     "store/keys.py": {"NETWORKS = ": 'note = KeyPattern[str, str]("net/{network}/note/{id}")'},
     "store/kinds.py": {
-        "from plait import ": "from plait.model.entities import Note",
+        "from plait.model.entities ": "from plait.model.entities import Note",
         "_CORE = (": 'RecordKind(keys.note.pattern, INTENT | BUNDLED, Note, view_id="{id}", '
         'view_set="notes", needs=refers_to(keys.network("{network}"))),',
     },
     "model/view/records.py": {"_CoreKey = ": '"note", "notes",'},
     "model/view/kinds.py": {
-        "from plait import ": "from plait.model.entities import Note",
+        "from plait.model.entities ": "from plait.model.entities import Note",
         "_CORE: ": 'Note: ViewKind("note", "note", _by("notes", "network")),',
     },
 }

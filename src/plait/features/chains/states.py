@@ -8,6 +8,7 @@ import msgspec
 from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
+from plait.intent.lookup.names import record_key
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Port
@@ -111,19 +112,35 @@ async def read_unrouted(
     """Return a fault for each chain (by id) with an end that no router joins with one of its functions."""
     from plait.intent.lookup.stored_view import Stored  # Listings of functions start faster without it.
 
-    routing, bound = await store.snapshots([keys.ROUTERS, keys.BOUND])
-    stored, ports = Stored(), list(readable(Port, bound.items))
-    stored.add({key: item.value for key, item in routing.items.items()})
-    topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
-    ends = {each.id: {*each.groups, *(end.port for end in each.ends)} for each in chains}
-    return {
-        function.chain: CHAIN_UNROUTED(port=port.shown_name, function=function.name)
+    functions = [function for function in functions if function.networks]
+    ends = {chain.id: await _bound_ends(store, chain) for chain in chains if functions}
+    apart = [
+        (chain, function, port)
         for function in functions
-        if function.chain in ends
-        for port in ports
-        if not ends[function.chain].isdisjoint((port.id, *port.groups))
+        if (chain := function.chain) is not None
+        for port in ends.get(chain, ())
+        if {port.network} != set(function.networks)
+    ]
+    if not apart:
+        return {}
+    stored = Stored()
+    stored.add({key: item.value for key, item in (await store.snapshot(keys.ROUTERS)).items.items()})
+    topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
+    return {
+        chain: CHAIN_UNROUTED(port=port.shown_name, function=function.name)
+        for chain, function, port in apart
         if not topology.joined(port.network).issuperset(function.networks)
     }
+
+
+async def _bound_ends(store: Store, chain: Chain) -> list[Port]:
+    """Return the ports at a chain's ends that are on a host."""
+    ids = {end.port for end in chain.ends}
+    for group in chain.groups:
+        members = await store.snapshot(keys.member.prefix(group))
+        ids.update(key.rpartition("/")[2] for key in members.items)
+    records = [key for id in sorted(ids) if (key := record_key(Port, id))]
+    return [port for port in readable(Port, await read_all(store, records)) if port.host is not None]
 
 
 def _overview(
