@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
-from plait.agent.part import Part, Parts
+from plait.agent.part import ConnectionPart, Parts
 from plait.agent.switch.access import LocalSwitch, SwitchLink
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.tunnel_ports import TunnelPorts
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.lab
 async def test_an_unusable_underlay_is_reported_at_every_attempt_and_logged_once(switch: Any) -> None:
     reported: asyncio.Queue[str] = asyncio.Queue()
     engine = Engine("h1")
-    listener = Part()
+    listener = ConnectionPart()
     listener.stuck = reported.put_nowait
     plugging = SwitchDatabase(
         engine,
