@@ -65,12 +65,18 @@ def _possible(site: SimulatedHost, passage: TracedPacket) -> set[tuple[SwitchSte
 
 
 def _stored(steps: tuple[SwitchStep, ...]) -> tuple[SwitchStep, ...]:
-    """Leave out flows that follow from no intent: of observations, questions, and UPLINK (the next MAC)."""
+    """Leave out flows that follow from no intent: of observations, questions, and UPLINK (the next MAC).
+
+    SERVICE and HAIRPIN only track a packet to a backend's own address, and a trace does not read that
+    backend's services. A packet that the switch takes for a service's still differs, by BACKEND.
+    """
     sparing = {app.number for app in SPARING}
     return tuple(
         (table, priority, cookie)
         for table, priority, cookie in steps
-        if table != Table.UPLINK and table < Table.OBSERVE and app_of(cookie) not in sparing
+        if table not in (Table.UPLINK, Table.SERVICE, Table.HAIRPIN)
+        and table < Table.OBSERVE
+        and app_of(cookie) not in sparing
     )
 
 
