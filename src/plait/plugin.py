@@ -12,7 +12,7 @@ from ipaddress import ip_network
 __all__ = ["MAX_RULES", "Action", "App", "Endpoint", "Rule", "Stage"]
 
 MAX_RULES = 1000
-"""Of one app for one endpoint."""
+"""The limit applies to one app for one endpoint."""
 _WITH_PORTS = ("tcp", "udp", "sctp")
 
 

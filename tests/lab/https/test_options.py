@@ -1,4 +1,4 @@
-"""What a site needs besides a name, each with a real Caddy. `make proxies` repeats it with a current one."""
+"""The options of sites, each with a real Caddy. `make proxies` repeats it with a current one."""
 
 import json
 import ssl
