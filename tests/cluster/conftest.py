@@ -54,7 +54,7 @@ class Cluster:
     @property
     def authority(self) -> str:
         """The certificate of the authority that signs, PEM."""
-        return certificates.each_of(self.files.authorities.read_text())[0]
+        return certificates.split_bundle(self.files.authorities.read_text())[0]
 
     def store_of(self, files: Files, *, as_administrator: bool = False) -> EtcdStore:
         own = files.administrator if as_administrator else files.host

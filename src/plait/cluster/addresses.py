@@ -49,7 +49,8 @@ class Addresses(msgspec.Struct, frozen=True):
     def for_peers(self) -> list[str]:
         """The first of each IP version: etcd tries a leader's URLs in turn for each renewal of a lease."""
         return sorted(
-            {":" in each: each for each in reversed(self.advertised)}.values(), key=self.advertised.index
+            {":" in address: address for address in reversed(self.advertised)}.values(),
+            key=self.advertised.index,
         )
 
 
@@ -59,12 +60,14 @@ def choose(files: Files, named: Sequence[str], source: str | None, *, is_encrypt
         return Addresses(tuple(named), local, tuple(named))
     if source is None and not named:
         raise MachineError("this host has no route to other hosts: give its address with --address")
-    is_private = not _is_default(source) and all(len(each) == 1 for each in options.manager_addresses(files))
+    is_private = not _is_default(source) and all(
+        len(manager) == 1 for manager in options.manager_addresses(files)
+    )
     # Plain tunnels have one address, which follows from the route to the store.
-    found = own_addresses.discover() if named or (is_encrypted and not is_private) else []
+    discovered = own_addresses.discover() if named or (is_encrypted and not is_private) else []
     # The source may be a temporary IPv6 address.
-    is_covered = source is None or (":" in source and any(":" in each for each in found))
-    advertised = tuple(dict.fromkeys((*named, *found, *([] if is_covered else [str(source)]))))[
+    is_covered = source is None or (":" in source and any(":" in address for address in discovered))
+    advertised = tuple(dict.fromkeys((*named, *discovered, *([] if is_covered else [str(source)]))))[
         :MOST_ADDRESSES
     ]
     return Addresses(advertised, advertised if len(advertised) == 1 else (), tuple(named))
@@ -83,8 +86,10 @@ def named_before(files: Files) -> list[str]:
     chosen, bound = options.read(files), local_faults.etcd_bound(files.folder)
     underlay = [chosen[_UNDERLAY]] if _UNDERLAY in chosen else []
     # Earlier versions did not record the address that `init` got.
-    named = chosen.get(_ADVERTISED) or [each for each in bound if not _is_default(each)] or underlay
-    return [each for each in named if device_with_address(each) or each not in (*bound, *underlay)]
+    named = chosen.get(_ADVERTISED) or [address for address in bound if not _is_default(address)] or underlay
+    return [
+        address for address in named if device_with_address(address) or address not in (*bound, *underlay)
+    ]
 
 
 def as_options(named: Sequence[str], *, sets_underlay: bool) -> dict[str, Any]:
@@ -97,10 +102,10 @@ def as_options(named: Sequence[str], *, sets_underlay: bool) -> dict[str, Any]:
 
 def check(own: Addresses) -> None:
     """Raise MachineError for an address that is neither this host's, nor can be that of its NAT."""
-    on_link = [ip_network(each.prefix) for each in links.reached() if each.is_on_link]
-    versions = {":" in each for each in own.advertised if device_with_address(each)}
-    for address in (each for each in own.advertised if not device_with_address(each)):
-        if (":" in address) not in versions or any(ip_address(address) in each for each in on_link):
+    on_link = [ip_network(route.prefix) for route in links.reached() if route.is_on_link]
+    versions = {":" in address for address in own.advertised if device_with_address(address)}
+    for address in (address for address in own.advertised if not device_with_address(address)):
+        if (":" in address) not in versions or any(ip_address(address) in prefix for prefix in on_link):
             raise MachineError(
                 f"no device of this host has the address {address}: name one that 'ip address' shows, or the "
                 "public address of its NAT"

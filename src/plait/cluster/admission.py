@@ -59,9 +59,9 @@ async def permit(store: Store, *, expires_at: float, uses: int | None, for_manag
 
 async def withdraw(store: Store) -> int:
     """Revoke all join tokens, and return their number."""
-    found = (await store.snapshot(keys.PERMITS)).items
-    await store.commit([], [Delete(key) for key in found])
-    return len(found)
+    permits = (await store.snapshot(keys.PERMITS)).items
+    await store.commit([], [Delete(key) for key in permits])
+    return len(permits)
 
 
 async def admit(
@@ -83,56 +83,61 @@ async def admit(
         signed_by=signed_by,
         is_limited=True,
     )
-    place, own, health = keys.permit(digest), keys.admitted(asked.host), keys.health(asked.host)
+    token_key, admission_key, health = keys.permit(digest), keys.admitted(asked.host), keys.health(asked.host)
 
     async def make(failed: Failed) -> Plan[StoredJoinToken]:
-        found = (await store.get([place, own, health, keys.inventory(asked.host)])).items
-        known = decode(Admission, found[own].value) if own in found else None
+        items = (await store.get([token_key, admission_key, health, keys.inventory(asked.host)])).items
+        known = decode(Admission, items[admission_key].value) if admission_key in items else None
         came_before = known is not None and (known.permit, known.address) == (digest, address)
-        is_repeated = came_before and health not in found
-        if known is not None and not is_repeated and not _is_same_host(known, admission, found):
+        is_repeated = came_before and health not in items
+        if known is not None and not is_repeated and not _is_same_host(known, admission, items):
             demotion = f"plait cluster demote {asked.host}; " if known.is_manager else ""
             raise Taken(
                 f"the cluster already has a host {asked.host!r}",
                 "choose another name with --name, or if that host is gone, run this on a manager: "
                 f"'{demotion}plait host delete {asked.host} --force'",
             )
-        permit = _valid(found.get(place), now)
+        permit = _valid_token(items.get(token_key), now)
         if permit.for_managers and asked.lack_of_room:
             raise NotPermitted(
                 asked.lack_of_room, "free some disk space, or join with a token that is not for managers"
             )
-        writes = [Put(own, encode(admission)), *(() if is_repeated else _used(place, permit))]
-        compares = [KeyAt(key, found[key].revision if key in found else ABSENT) for key in (place, own)]
+        writes = [
+            Put(admission_key, encode(admission)),
+            *(() if is_repeated else _count_use(token_key, permit)),
+        ]
+        compares = [
+            KeyAt(key, items[key].revision if key in items else ABSENT) for key in (token_key, admission_key)
+        ]
         return Plan(permit, tuple(compares), tuple(writes))
 
     return await carry_out(store, make, f"host {asked.host!r}")
 
 
-def _is_same_host(known: Admission, new: Admission, found: Mapping[str, Item]) -> bool:
-    has_ended = keys.inventory(known.host) in found and keys.health(known.host) not in found
+def _is_same_host(known: Admission, new: Admission, items: Mapping[str, Item]) -> bool:
+    has_ended = keys.inventory(known.host) in items and keys.health(known.host) not in items
     has_key = new.public_key in (known.public_key, known.proven_key)
     return not known.is_manager and (has_key or (has_ended and new.address == known.address))
 
 
 async def promote(store: Store, host: str, secret: str, now: float) -> None:
     """Record that a member becomes a manager. Raises NotPermitted."""
-    place, own = keys.permit(tokens.digest(secret)), keys.admitted(host)
+    token_key, admission_key = keys.permit(tokens.digest(secret)), keys.admitted(host)
 
     async def make(failed: Failed) -> Plan[None]:
-        found = (await store.get([place, own])).items
-        before = _member(found, host)
+        items = (await store.get([token_key, admission_key])).items
+        before = _admission_of(items, host)
         if before.is_manager:
             return Plan(None, (), ())
-        permit = _valid(found.get(place), now)
+        permit = _valid_token(items.get(token_key), now)
         if not permit.for_managers:
-            way_out = "create a manager token with 'plait cluster token --manager'"
-            raise NotPermitted("this token is not a manager token", way_out)
+            remedy = "create a manager token with 'plait cluster token --manager'"
+            raise NotPermitted("this token is not a manager token", remedy)
         after = msgspec.structs.replace(before, is_manager=True)
         # A host that joined with this token has already been counted as one use.
-        used = () if keys.permit(before.permit) == place else _used(place, permit)
-        compares = tuple(KeyAt(key, found[key].revision) for key in (place, own))
-        return Plan(None, compares, (Put(own, encode(after)), *used))
+        used = () if keys.permit(before.permit) == token_key else _count_use(token_key, permit)
+        compares = tuple(KeyAt(key, items[key].revision) for key in (token_key, admission_key))
+        return Plan(None, compares, (Put(admission_key, encode(after)), *used))
 
     await carry_out(store, make, f"host {host!r}")
 
@@ -147,8 +152,8 @@ async def returned(
     key = keys.admitted(host)
 
     async def make(failed: Failed) -> Plan[None]:
-        found = (await store.get([key])).items
-        before = _member(found, host)
+        items = (await store.get([key])).items
+        before = _admission_of(items, host)
         after = msgspec.structs.replace(
             before,
             proven_key=proven_key,
@@ -164,7 +169,7 @@ async def returned(
                 signed_by=signed_by,
             )
         writes = () if after == before else (Put(key, encode(after)),)
-        return Plan(None, (KeyAt(key, found[key].revision),), writes)
+        return Plan(None, (KeyAt(key, items[key].revision),), writes)
 
     await carry_out(store, make, f"host {host!r}")
 
@@ -172,7 +177,7 @@ async def returned(
 async def check_key(store: Store, asked: AskToRevive) -> None:
     """Raise NotPermitted unless the request is signed by a member's recorded key. Raises Invalid."""
     check_name(asked.host)
-    member = _member((await store.get([keys.admitted(asked.host)])).items, asked.host)
+    member = _admission_of((await store.get([keys.admitted(asked.host)])).items, asked.host)
     if certificates.key_of(asked.request.encode()) not in (member.public_key, member.proven_key):
         raise NotPermitted(
             f"the cluster knows another key of host {asked.host!r}",
@@ -182,35 +187,37 @@ async def check_key(store: Store, asked: AskToRevive) -> None:
 
 async def resigned(store: Store, host: str) -> None:
     """Record that a manager is an ordinary member again, if it is still a member."""
-    own = keys.admitted(host)
+    admission_key = keys.admitted(host)
 
     async def make(failed: Failed) -> Plan[None]:
-        found = (await store.get([own])).items
-        if own not in found:
+        items = (await store.get([admission_key])).items
+        if admission_key not in items:
             return Plan(None, (), ())
-        after = msgspec.structs.replace(_member(found, host), is_manager=False)
-        return Plan(None, (KeyAt(own, found[own].revision),), (Put(own, encode(after)),))
+        after = msgspec.structs.replace(_admission_of(items, host), is_manager=False)
+        return Plan(
+            None, (KeyAt(admission_key, items[admission_key].revision),), (Put(admission_key, encode(after)),)
+        )
 
     await carry_out(store, make, f"host {host!r}")
 
 
 async def is_manager(store: Store, host: str) -> bool:
-    found = (await store.get([keys.admitted(host)])).items
-    return bool(found) and _member(found, host).is_manager
+    items = (await store.get([keys.admitted(host)])).items
+    return bool(items) and _admission_of(items, host).is_manager
 
 
 async def managers(store: Store) -> list[Admission]:
     """Return the managers' records, including those whose promotion has not finished."""
     members = (decode(Admission, item.value) for item in (await store.snapshot(keys.ADMITTED)).items.values())
-    return [each for each in members if each.is_manager]
+    return [member for member in members if member.is_manager]
 
 
 async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
     """Whether this token admitted the member and is a manager token. Raises NotPermitted."""
-    place = keys.permit(tokens.digest(secret))
-    found = (await store.get([place, keys.admitted(host)])).items
-    is_same = keys.permit(_member(found, host).permit) == place
-    return is_same and place in found and decode(StoredJoinToken, found[place].value).for_managers
+    token_key = keys.permit(tokens.digest(secret))
+    items = (await store.get([token_key, keys.admitted(host)])).items
+    is_same = keys.permit(_admission_of(items, host).permit) == token_key
+    return is_same and token_key in items and decode(StoredJoinToken, items[token_key].value).for_managers
 
 
 async def delete(store: Store, host: str, *, asked_by: str) -> None:
@@ -219,7 +226,7 @@ async def delete(store: Store, host: str, *, asked_by: str) -> None:
     Raises NotPermitted, NotFound, InUse, Invalid.
     """
     check_name(host)
-    _member((await store.get([keys.admitted(asked_by)])).items, asked_by)
+    _admission_of((await store.get([keys.admitted(asked_by)])).items, asked_by)
     if host == asked_by:
         await forget(store, host)
     elif await is_manager(store, host):
@@ -239,24 +246,24 @@ async def forget(store: Store, host: str) -> None:
         await store.commit([], [Delete(keys.admitted(host))])
 
 
-def _used(key: str, permit: StoredJoinToken) -> tuple[Write, ...]:
+def _count_use(key: str, permit: StoredJoinToken) -> tuple[Write, ...]:
     """Return the writes that count one use of a token. Raises NotPermitted if it is used up."""
     if permit.uses is None:
         return ()
     if permit.uses == 0:
-        raise _invalid()
+        raise _invalid_token()
     return (Put(key, encode(msgspec.structs.replace(permit, uses=permit.uses - 1))),)
 
 
-def _valid(item: Item | None, now: float) -> StoredJoinToken:
+def _valid_token(item: Item | None, now: float) -> StoredJoinToken:
     permit = None if item is None else decode(StoredJoinToken, item.value)
     if permit is None or permit.expires_at < now:
-        raise _invalid()
+        raise _invalid_token()
     return permit
 
 
-def _member(found: Mapping[str, Item], host: str) -> Admission:
-    item = found.get(keys.admitted(host))
+def _admission_of(items: Mapping[str, Item], host: str) -> Admission:
+    item = items.get(keys.admitted(host))
     if item is None:
         raise NotPermitted(
             f"host {host!r} is no longer a member of the cluster",
@@ -265,6 +272,6 @@ def _member(found: Mapping[str, Item], host: str) -> Admission:
     return decode(Admission, item.value)
 
 
-def _invalid() -> NotPermitted:
-    way_out = "create a new one with 'plait cluster token' on a manager"
-    return NotPermitted("this token is not valid (wrong, expired, used up or revoked)", way_out)
+def _invalid_token() -> NotPermitted:
+    remedy = "create a new one with 'plait cluster token' on a manager"
+    return NotPermitted("this token is not valid (wrong, expired, used up or revoked)", remedy)

@@ -106,7 +106,7 @@ class Manager:
 
     async def _answer(self, line: bytes, writer: asyncio.StreamWriter) -> _Answer:
         address = str(writer.get_extra_info("peername")[0]).removeprefix("::ffff:")
-        if _name(writer).startswith(certificates.MANAGER):
+        if _client_name(writer).startswith(certificates.MANAGER):
             self._on_manager(address)
         try:
             question = msgspec.json.decode(line, type=_Question)
@@ -122,15 +122,15 @@ class Manager:
                 case AskToRevive(host=host, request=request):
                     await admission.check_key(self._store, question)
                     log.info("replaced a certificate that is not valid now", host=host, at=address)
-                    return await self._admitted(host, request, signer=self._files.signer())
+                    return await self._admission_response(host, request, signer=self._files.signer())
                 case AskForAuthority(secret=secret):
-                    host = _member(writer)
+                    host = _authenticated_host(writer)
                     await admission.promote(self._store, host, secret, time.time())
                     log.info("gave the authority to a manager", host=host, at=address)
                     return Authority(self._files.authority.key.read_text())
                 case AskToDelete(host=host):
-                    await admission.delete(self._store, host, asked_by=_member(writer))
-                    log.info("deleted a host for a member", host=host, member=_member(writer))
+                    await admission.delete(self._store, host, asked_by=_authenticated_host(writer))
+                    log.info("deleted a host for a member", host=host, member=_authenticated_host(writer))
                     return Deleted(host)
                 case never:
                     assert_never(never)
@@ -153,19 +153,21 @@ class Manager:
         if asked.returns:
             await acceptance.accept(self._store, [asked.host])
         log.info("admitted a host", host=asked.host, at=address)
-        return await self._admitted(asked.host, asked.request, signer=signer, may_manage=permit.for_managers)
+        return await self._admission_response(
+            asked.host, asked.request, signer=signer, may_manage=permit.for_managers
+        )
 
     async def _renew(self, writer: asyncio.StreamWriter, asked: AskToRenew, address: str) -> Admitted:
-        host = _member(writer)
+        host = _authenticated_host(writer)
         key = certificates.key_in(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
         signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
         await admission.returned(
             self._store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
         )
-        return await self._admitted(host, asked.request, signer=signer)
+        return await self._admission_response(host, asked.request, signer=signer)
 
-    async def _admitted(
+    async def _admission_response(
         self, host: str, request: str, *, signer: Identity, may_manage: bool = False
     ) -> Admitted:
         settings = await admission.settings(self._store)
@@ -176,7 +178,7 @@ class Manager:
         return Admitted(
             certificate=signed.decode(),
             authorities="".join(settings.authorities),
-            managers=sorted(map(_likeliest, voters)),
+            managers=sorted(map(_preferred_endpoint, voters)),
             endpoints=voters,
             path_mtu_bytes=settings.path_mtu_bytes,
             encryption=settings.encryption,
@@ -187,22 +189,22 @@ class Manager:
         )
 
 
-def _likeliest(endpoints: list[str]) -> str:
+def _preferred_endpoint(endpoints: list[str]) -> str:
     """Return the endpoint for a host that can't choose: IPv4 before IPv6, and public before private."""
     return min(endpoints, key=lambda each: (each.startswith("["), not is_public(endpoint(each)[0])))
 
 
-def _name(writer: asyncio.StreamWriter) -> str:
+def _client_name(writer: asyncio.StreamWriter) -> str:
     """Return the common name of the client's certificate; "" without one."""
     certificate = writer.get_extra_info("peercert") or {}
     names = [value for part in certificate.get("subject", ()) for name, value in part if name == "commonName"]
     return str(names[0]) if len(names) == 1 else ""
 
 
-def _member(writer: asyncio.StreamWriter) -> str:
+def _authenticated_host(writer: asyncio.StreamWriter) -> str:
     """Return the host that the client's certificate authenticates. Raises NotPermitted."""
-    if not _name(writer).startswith(certificates.HOST):
+    if not _client_name(writer).startswith(certificates.HOST):
         raise admission.NotPermitted(
             "only members of the cluster may make this request", "join with 'plait cluster join TOKEN'"
         )
-    return _name(writer).removeprefix(certificates.HOST)
+    return _client_name(writer).removeprefix(certificates.HOST)

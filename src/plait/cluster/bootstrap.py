@@ -44,7 +44,7 @@ class Founder:
 
     def steps(self) -> list[Step]:
         managers = [
-            endpoint_text(each, self._port) for each in options.managers(self.files) or [self.own.local]
+            endpoint_text(address, self._port) for address in options.managers(self.files) or [self.own.local]
         ]
         named = addresses.as_options(self.own.named, sets_underlay=False)
         return [
@@ -56,7 +56,11 @@ class Founder:
                 lambda: starting.has_etcd(self.files, self.own),
                 self._start_etcd,
             ),
-            Step("restrict the store to the cluster's members", lambda: self.files.is_member, self._close),
+            Step(
+                "restrict the store to the cluster's members",
+                lambda: self.files.is_member,
+                self._restrict_store,
+            ),
             *starting.as_member(self.files, self.host, managers, self.encryption, named, mesh=self.mesh),
             starting.as_manager(),
         ]
@@ -66,8 +70,11 @@ class Founder:
         return etcd.USUAL_PORT if self.takes_over else etcd.port(self.files)
 
     def _has_keys(self) -> bool:
-        own = self.files.host.certificate
-        is_own = own.exists() and certificates.common_name(own.read_bytes()) == certificates.HOST + self.host
+        certificate = self.files.host.certificate
+        is_own = (
+            certificate.exists()
+            and certificates.common_name(certificate.read_bytes()) == certificates.HOST + self.host
+        )
         return is_own and starting.has_keys(self.files, self.own)
 
     async def _make_keys(self) -> None:
@@ -82,7 +89,7 @@ class Founder:
         if self.files.is_member and self.files.etcd_settings.exists():
             await starting.start_etcd(self.files, self.files.etcd_settings.read_text())
             return
-        members = {self.host: [etcd.url(each, self._port + 1) for each in self.own.for_peers]}
+        members = {self.host: [etcd.url(address, self._port + 1) for address in self.own.for_peers]}
         text = etcd.settings(
             self.files, self.host, self.own, members=members, is_first=True, keeps_data=self.takes_over
         )
@@ -95,7 +102,7 @@ class Founder:
                 services.enable(services.DEBIANS_ETCD)
             raise
 
-    async def _close(self) -> None:
+    async def _restrict_store(self) -> None:
         await starting.until_etcd_answers(self.files)
         if self.takes_over:
             async with etcd.store(self.files) as store:
@@ -104,7 +111,7 @@ class Founder:
             # Its first start bound it to loopback, or to the address of an earlier attempt.
             await etcd.announce(self.files, admin, self.own)
             await admit_first(admin, self.host)
-        own = own_admission(self.files, self.host, self.own.first)
+        admitted = own_admission(self.files, self.host, self.own.first)
         settings = ClusterSettings(
             encryption=self.encryption,
             authorities=(self.files.authorities.read_text(),),
@@ -118,7 +125,7 @@ class Founder:
                 is_new = KeyAt(keys.SETTINGS, ABSENT)
                 await store.commit([is_new], [Put(keys.RESERVED_PORTS, encode(OF_NEW_CLUSTERS))])
             await store.commit(
-                [], [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted(self.host), encode(own))]
+                [], [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted(self.host), encode(admitted))]
             )
 
 

@@ -34,15 +34,17 @@ async def replace(files: Files, say: Say) -> None:
         new = certificates.new_authority(time.time())
         write(files.next_authority, new.key, mode=0o600)
         before, known = known, (known[0], new.certificate.decode())
-        await _announce(files, before, known)
+        await _store_authorities(files, before, known)
     if _is_waiting(files, known[1]):
         await _begin_to_sign(files, known, say)
         known = (known[1], known[0])
     elif not certificates.is_key_of(files.authority.key.read_bytes(), known[0].encode()):
         raise MachineError("another manager is replacing the CA: repeat this command there")
     name = certificates.fingerprint(known[0].encode())
-    await _until(files, lambda member: member.signed_by == name, "have a certificate from the new CA", say)
-    await _announce(files, known, known[:1])
+    await _wait_for_members(
+        files, lambda member: member.signed_by == name, "have a certificate from the new CA", say
+    )
+    await _store_authorities(files, known, known[:1])
     files.next_authority.unlink(missing_ok=True)
     say("the old CA is no longer trusted")
 
@@ -50,9 +52,9 @@ async def replace(files: Files, say: Say) -> None:
 async def _begin_to_sign(files: Files, known: tuple[str, ...], say: Say) -> None:
     """Make the new CA the signing one once all members trust it."""
     name = certificates.fingerprint(known[1].encode())
-    await _until(files, lambda member: name in member.trusts, "trust the new CA", say)
+    await _wait_for_members(files, lambda member: name in member.trusts, "trust the new CA", say)
     write(files.authority.key, files.next_authority.read_bytes(), mode=0o600)
-    await _announce(files, known, (known[1], known[0]))
+    await _store_authorities(files, known, (known[1], known[0]))
 
 
 def _is_waiting(files: Files, authority: str) -> bool:
@@ -61,7 +63,7 @@ def _is_waiting(files: Files, authority: str) -> bool:
     return key.exists() and certificates.is_key_of(key.read_bytes(), authority.encode())
 
 
-async def _announce(files: Files, before: tuple[str, ...], after: tuple[str, ...]) -> None:
+async def _store_authorities(files: Files, before: tuple[str, ...], after: tuple[str, ...]) -> None:
     """Change the CAs in the store. Raises MachineError if another manager has done so."""
     async with etcd.store(files) as store:
         item = (await store.get([keys.SETTINGS])).items[keys.SETTINGS]
@@ -73,13 +75,13 @@ async def _announce(files: Files, before: tuple[str, ...], after: tuple[str, ...
             raise MachineError("another manager is replacing the CA: repeat this command there")
 
 
-async def _until(files: Files, is_ready: Callable[[Admission], bool], what: str, say: Say) -> None:
+async def _wait_for_members(files: Files, is_ready: Callable[[Admission], bool], what: str, say: Say) -> None:
     """Wait for all live members, and report progress whenever more of them are ready."""
-    said = ""
+    reported = ""
     while obstacle := await _obstacle(files, is_ready, what):
-        if obstacle != said:
+        if obstacle != reported:
             say(obstacle)
-            said = obstacle
+            reported = obstacle
         await asyncio.sleep(_LOOK_EVERY_S)
 
 

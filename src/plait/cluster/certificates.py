@@ -69,11 +69,11 @@ def new_key() -> bytes:
 def new_authority(now: float) -> Identity:
     """Return a new self-signed CA."""
     key = new_key()
-    private = _private(key)
+    private = _load_key(key)
     certificate = (
-        _begin(AUTHORITY, private.public_key(), now, AUTHORITY_DAYS)
+        _new_builder(AUTHORITY, private.public_key(), now, AUTHORITY_DAYS)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(_key_usage(signs=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(private.public_key()), critical=False)
         .sign(private, hashes.SHA256())
     )
@@ -83,10 +83,10 @@ def new_authority(now: float) -> Identity:
 def self_signed(name: str, hosts: Sequence[str], *, now: float, days: int) -> Identity:
     """Return a server's certificate for DNS names and addresses, which clients trust without a CA."""
     key = new_key()
-    private = _private(key)
+    private = _load_key(key)
     # The clocks of clients may be far behind.
     certificate = (
-        _begin(name, private.public_key(), now - DAY_S + TOLERANCE_S, days + 1, issuer=name)
+        _new_builder(name, private.public_key(), now - DAY_S + TOLERANCE_S, days + 1, issuer=name)
         .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
@@ -101,7 +101,7 @@ def request(key: bytes) -> bytes:
     The request has no subject name, because the CA chooses it.
     """
     built = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
-    return built.sign(_private(key), hashes.SHA256()).public_bytes(_PEM)
+    return built.sign(_load_key(key), hashes.SHA256()).public_bytes(_PEM)
 
 
 def sign(
@@ -118,16 +118,16 @@ def sign(
     With `addresses`, the certificate is valid for a server at these addresses. Raises Invalid if `request` is
     not signed by its key.
     """
-    public = _requested(request)
-    issuer = _private(authority.key)
+    public = _requested_key(request)
+    issuer = _load_key(authority.key)
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if addresses:
         # etcd's members use their server certificate as the client certificate between each other.
         uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
     certificate = (
-        _begin(name, public, now, days)
+        _new_builder(name, public, now, days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs=False), critical=True)
+        .add_extension(_key_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer.public_key()), critical=False
@@ -155,17 +155,19 @@ def issue(
 
 def fingerprint(certificate: bytes) -> str:
     """Return the SHA-256 of a certificate in lowercase base32, which is 52 characters of a token."""
-    return base32(hashlib.sha256(_certificate(certificate).public_bytes(serialization.Encoding.DER)).digest())
+    return base32(
+        hashlib.sha256(_load_certificate(certificate).public_bytes(serialization.Encoding.DER)).digest()
+    )
 
 
 def common_name(certificate: bytes) -> str:
-    names = _certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    names = _load_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(names[0].value) if names else ""
 
 
 def key_of(request: bytes) -> str:
     """Return a hash of the public key that a request is for. Raises Invalid."""
-    return hashlib.sha256(_requested(request).public_bytes(_PEM, _SUBJECT)).hexdigest()
+    return hashlib.sha256(_requested_key(request).public_bytes(_PEM, _SUBJECT)).hexdigest()
 
 
 def key_in(der: bytes) -> str:
@@ -176,11 +178,11 @@ def key_in(der: bytes) -> str:
 
 def is_valid(certificate: bytes, now: float) -> bool:
     """Whether a certificate's lifetime has begun, and has not ended."""
-    return _certificate(certificate).not_valid_before_utc.timestamp() <= now < expires_at(certificate)
+    return _load_certificate(certificate).not_valid_before_utc.timestamp() <= now < expires_at(certificate)
 
 
 def expires_at(certificate: bytes) -> float:
-    return _certificate(certificate).not_valid_after_utc.timestamp()
+    return _load_certificate(certificate).not_valid_after_utc.timestamp()
 
 
 def addresses(certificate: bytes) -> list[str]:
@@ -198,7 +200,7 @@ def is_for(certificate: bytes, host: str) -> bool:
 def is_signed_by(certificate: bytes, authority: bytes) -> bool:
     """Whether a CA has signed a certificate."""
     try:
-        _certificate(certificate).verify_directly_issued_by(_certificate(authority))
+        _load_certificate(certificate).verify_directly_issued_by(_load_certificate(authority))
     except (InvalidSignature, ValueError):
         return False
     return True
@@ -206,10 +208,10 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
 
 def is_key_of(key: bytes, certificate: bytes) -> bool:
     """Whether a private key belongs to a certificate."""
-    return _private(key).public_key() == _certificate(certificate).public_key()
+    return _load_key(key).public_key() == _load_certificate(certificate).public_key()
 
 
-def each_of(bundle: str) -> list[str]:
+def split_bundle(bundle: str) -> list[str]:
     """Split a PEM bundle into its certificates."""
     end = "-----END CERTIFICATE-----"
     return [part.strip() + f"\n{end}\n" for part in bundle.split(end) if part.strip()]
@@ -222,8 +224,8 @@ def needs_renewal(certificate: bytes, authority: bytes, now: float) -> bool:
     """
     if not is_signed_by(certificate, authority):
         return True
-    found = _certificate(certificate)
-    begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
+    parsed = _load_certificate(certificate)
+    begins, ends = parsed.not_valid_before_utc.timestamp(), parsed.not_valid_after_utc.timestamp()
     return now > begins + (ends - begins) * 2 / 3
 
 
@@ -231,7 +233,7 @@ def base32(data: bytes) -> str:
     return base64.b32encode(data).decode().rstrip("=").lower()
 
 
-def _begin(
+def _new_builder(
     name: str, key: ec.EllipticCurvePublicKey, now: float, days: int, *, issuer: str = AUTHORITY
 ) -> x509.CertificateBuilder:
     begins = datetime.datetime.fromtimestamp(now - TOLERANCE_S, datetime.UTC)
@@ -254,10 +256,12 @@ def _alternative_name(host: str) -> x509.GeneralName:
 
 
 def _alternative_names(certificate: bytes) -> x509.SubjectAlternativeName:
-    return _certificate(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return (
+        _load_certificate(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    )
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
@@ -271,21 +275,21 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _private(key: bytes) -> ec.EllipticCurvePrivateKey:
-    found = serialization.load_pem_private_key(key, None)
-    assert isinstance(found, ec.EllipticCurvePrivateKey), "the key was not created by `new_key`"
-    return found
+def _load_key(key: bytes) -> ec.EllipticCurvePrivateKey:
+    loaded = serialization.load_pem_private_key(key, None)
+    assert isinstance(loaded, ec.EllipticCurvePrivateKey), "the key was not created by `new_key`"
+    return loaded
 
 
-def _certificate(pem: bytes) -> x509.Certificate:
+def _load_certificate(pem: bytes) -> x509.Certificate:
     return x509.load_pem_x509_certificate(pem)
 
 
-def _requested(request: bytes) -> ec.EllipticCurvePublicKey:
+def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
     try:
-        found = x509.load_pem_x509_csr(request)
-        is_proven = found.is_signature_valid
-        public = found.public_key()
+        csr = x509.load_pem_x509_csr(request)
+        is_proven = csr.is_signature_valid
+        public = csr.public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature):
         raise Invalid(
             "the certificate signing request can't be parsed: join with 'plait cluster join'"

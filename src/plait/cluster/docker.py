@@ -42,14 +42,14 @@ class Configuration:
 
     def servers(self) -> list[str]:
         """Return the DNS servers of containers."""
-        return [str(each) for each in self._parsed(self._text()).get("dns", [])]
+        return [str(server) for server in self._parse_settings(self._read_text()).get("dns", [])]
 
     def add_resolver(self) -> bool:
         """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
-        text, before = self._text(), self.servers()
+        text, before = self._read_text(), self.servers()
         former = read_record(self.file)
-        others = [each for each in former.in_order(before) if _answers_containers(each)]
-        others = others or [each for each in host_dns.of_containers() if each not in RESOLVERS]
+        others = [server for server in former.in_order(before) if _answers_containers(server)]
+        others = others or [server for server in host_dns.of_containers() if server not in RESOLVERS]
         if LINK_LOCAL_V4 not in before or not self._is_changed():
             record = with_resolver(text, others)
         elif before == former.dns:
@@ -60,8 +60,8 @@ class Configuration:
         if wanted == before:
             return False
         if record is not None:
-            _replace(self._record_file, msgspec.json.encode(record).decode(), mode=0o600)
-        _replace(self.file, _as_text({**self._parsed(text), "dns": wanted}))
+            _replace_file(self._record_file, msgspec.json.encode(record).decode(), mode=0o600)
+        _replace_file(self.file, _as_text({**self._parse_settings(text), "dns": wanted}))
         return True
 
     def is_in_force(self) -> bool:
@@ -79,8 +79,8 @@ class Configuration:
         """Undo `add_resolver`, and keep the operator's later changes; return whether the file changed."""
         if not self._is_changed():
             return False
-        text, record = self._text(), read_record(self.file)
-        settings, former = self._parsed(text), self._parsed(record.before)
+        text, record = self._read_text(), read_record(self.file)
+        settings, former = self._parse_settings(text), self._parse_settings(record.before)
         if settings.get("dns") == record.dns:
             servers = former.get("dns")
         else:
@@ -89,8 +89,8 @@ class Configuration:
         if servers is None:
             del wanted["dns"]
         if wanted != settings:
-            _replace(self.file, record.before if wanted == former else _as_text(wanted))
-        _replace(self._record_file, None)
+            _replace_file(self.file, record.before if wanted == former else _as_text(wanted))
+        _replace_file(self._record_file, None)
         return wanted != settings
 
     def _is_changed(self) -> bool:
@@ -102,7 +102,7 @@ class Configuration:
     def _record_file(self) -> Path:
         return record_file(self.file)
 
-    def _text(self) -> str | None:
+    def _read_text(self) -> str | None:
         try:
             return self.file.read_bytes().decode()
         except FileNotFoundError:
@@ -112,15 +112,15 @@ class Configuration:
         except UnicodeDecodeError:
             raise MachineError(f"{self.file} is not UTF-8 text: fix it first") from None
 
-    def _parsed(self, text: str | None) -> dict[str, Any]:
+    def _parse_settings(self, text: str | None) -> dict[str, Any]:
         try:
             # Docker also accepts an empty file.
-            found = json.loads((text or "").strip() or "{}")
+            settings = json.loads((text or "").strip() or "{}")
         except ValueError as error:
             raise MachineError(f"{self.file} is not valid JSON ({error}): fix it first") from None
-        if not isinstance(found, dict) or not isinstance(found.get("dns", []), list):
+        if not isinstance(settings, dict) or not isinstance(settings.get("dns", []), list):
             raise MachineError(f"{self.file} is not a valid Docker configuration: fix it first")
-        return found
+        return settings
 
 
 def is_installed() -> bool:
@@ -212,7 +212,7 @@ def _restart_if_idle() -> str | None:
     """Restart Docker if it has no running containers and no swarm; otherwise return the operator's task."""
     if dockerd.running() is None:
         return None  # Docker reads the file when it starts.
-    info = _info()
+    info = _engine_info()
     if info is None or services.missing({"systemd": "systemctl"}) or not services.is_active(_UNIT):
         return _BY_HAND
     if count := info.get("ContainersRunning", 0) + info.get("ContainersPaused", 0):
@@ -232,7 +232,7 @@ def _refuse_flags(daemon: dockerd.Dockerd) -> None:
     if daemon.is_snap:
         raise MachineError(NO_SNAP)
     for flag in ("--config-file", "--dns"):
-        if any(each != str(FILE) for each in daemon.values(flag)):
+        if any(value != str(FILE) for value in daemon.values(flag)):
             raise MachineError(
                 f"dockerd runs with {flag}, so {FILE} can't name its DNS servers: move the option into that "
                 "file"
@@ -247,28 +247,34 @@ def _started_before(file: Path) -> bool:
 def own_networks() -> list[str]:
     """Return the names of Docker's networks that have Plait's driver; none if Docker does not run."""
     # A connection to the socket would start a Docker that was stopped.
-    found = None if dockerd.running() is None else _get("/networks")
+    networks = None if dockerd.running() is None else _query_engine("/networks")
     return (
-        sorted(each["Name"] for each in found if each["Driver"] == "plait") if isinstance(found, list) else []
+        sorted(network["Name"] for network in networks if network["Driver"] == "plait")
+        if isinstance(networks, list)
+        else []
     )
 
 
 def needs_resolver() -> bool:
     """Whether a container on Plait takes its DNS servers from dockerd; True if Docker does not answer."""
-    containers, networks = _get("/containers/json"), set(own_networks())
+    containers, networks = _query_engine("/containers/json"), set(own_networks())
     if not isinstance(containers, list):
         return True
-    ids = (each["Id"] for each in containers if networks & {*(each["NetworkSettings"]["Networks"] or ())})
-    shown = (_get(f"/containers/{id}/json") or {} for id in ids)
-    return any("HostConfig" in each and not each["HostConfig"].get("Dns") for each in shown)
+    ids = (
+        container["Id"]
+        for container in containers
+        if networks & {*(container["NetworkSettings"]["Networks"] or ())}
+    )
+    shown = (_query_engine(f"/containers/{id}/json") or {} for id in ids)
+    return any("HostConfig" in container and not container["HostConfig"].get("Dns") for container in shown)
 
 
-def _info() -> dict[str, Any] | None:
-    info = _get("/info")
+def _engine_info() -> dict[str, Any] | None:
+    info = _query_engine("/info")
     return info if isinstance(info, dict) and "ContainersRunning" in info else None
 
 
-def _get(path: str) -> Any:
+def _query_engine(path: str) -> Any:
     """Return the answer to a GET of the Engine API; None without one."""
     try:
         with socket.socket(socket.AF_UNIX) as connection:
@@ -293,7 +299,7 @@ def _as_text(settings: dict[str, Any]) -> str:
     return json.dumps(settings, indent=4) + "\n"
 
 
-def _replace(file: Path, text: str | None, *, mode: int = 0o644) -> None:
+def _replace_file(file: Path, text: str | None, *, mode: int = 0o644) -> None:
     """Write a file atomically, or remove it (None). An existing file keeps its mode, and a link is kept."""
     try:
         if text is None:

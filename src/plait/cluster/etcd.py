@@ -104,11 +104,11 @@ def peer_url(files: Files, address: str) -> str:
 
 
 def peer_urls(files: Files, own: Addresses) -> list[str]:
-    return [peer_url(files, each) for each in own.for_peers]
+    return [peer_url(files, address) for address in own.for_peers]
 
 
 def endpoints(files: Files, own: Addresses) -> list[str]:
-    return sorted(endpoint(files, each) for each in own.advertised)
+    return sorted(endpoint(files, address) for address in own.advertised)
 
 
 def url(address: str, port: int) -> str:
@@ -131,8 +131,8 @@ def program() -> str:
 
 
 def installed_version() -> str:
-    told = subprocess.run([program(), "--version"], capture_output=True, text=True, check=False).stdout
-    return found[0] if (found := re.search(r"\d+\.\d+\.\d+", told)) else ""
+    output = subprocess.run([program(), "--version"], capture_output=True, text=True, check=False).stdout
+    return version[0] if (version := re.search(r"\d+\.\d+\.\d+", output)) else ""
 
 
 def settings(
@@ -159,7 +159,7 @@ def settings(
         **({} if keeps_data else {"NAME": name, "DATA_DIR": DATA}),
         "INITIAL_CLUSTER": ",".join(f"{member}={at}" for member, urls in members.items() for at in urls),
         "INITIAL_CLUSTER_STATE": "new" if is_first else "existing",
-        **_urls(own, number),
+        **_url_settings(own, number),
         "STRICT_RECONFIG_CHECK": "true",
         # Agents may compact only while etcd has no users.
         "AUTO_COMPACTION_RETENTION": "1h",
@@ -170,7 +170,7 @@ def settings(
     return head + "".join(f"ETCD_{name}={value}\n" for name, value in lines.items()) + _ONLY_MANAGERS
 
 
-def _urls(own: Addresses, port: int) -> dict[str, str]:
+def _url_settings(own: Addresses, port: int) -> dict[str, str]:
     anywhere = [local_faults.ANY_ADDRESS]
     places = {
         "INITIAL_ADVERTISE_PEER_URLS": (own.for_peers, port + 1),
@@ -178,7 +178,7 @@ def _urls(own: Addresses, port: int) -> dict[str, str]:
         "LISTEN_CLIENT_URLS": ((*own.bound, "127.0.0.1") if own.bound else anywhere, port),
         "ADVERTISE_CLIENT_URLS": (own.advertised, port),
     }
-    return {name: ",".join(url(each, number) for each in at) for name, (at, number) in places.items()}
+    return {name: ",".join(url(address, number) for address in at) for name, (at, number) in places.items()}
 
 
 def changed(text: str, lines: Mapping[str, str]) -> str:
@@ -201,7 +201,7 @@ def limit_peers(files: Files) -> None:
 
 def lack_of_room() -> str:
     """Return a message if the disk has too little free space for etcd, or else ""."""
-    folder = next(each for each in (DATA, *DATA.parents) if os.path.exists(each))
+    folder = next(folder for folder in (DATA, *DATA.parents) if os.path.exists(folder))
     free = shutil.disk_usage(folder).free
     if free >= LEAST_FREE_BYTES:
         return ""
@@ -261,7 +261,7 @@ def update_unit(files: Files) -> None:
 
 def change_address(files: Files, own: Addresses) -> None:
     """Restart etcd at other addresses of this host, with its data."""
-    start(files, changed(files.etcd_settings.read_text(), _urls(own, port(files))))
+    start(files, changed(files.etcd_settings.read_text(), _url_settings(own, port(files))))
 
 
 def has_earlier_data(files: Files) -> bool:
@@ -293,10 +293,17 @@ def set_aside(files: Files) -> None:
 
 def etcdctl(files: Files, arguments: Sequence[str]) -> list[str]:
     """Return the command by which `etcdctl` reaches this manager's etcd as its administrator."""
-    own = files.administrator
-    is_aimed = "ETCDCTL_ENDPOINTS" in os.environ or any(each.startswith("--endpoints") for each in arguments)
+    administrator = files.administrator
+    is_aimed = "ETCDCTL_ENDPOINTS" in os.environ or any(
+        argument.startswith("--endpoints") for argument in arguments
+    )
     return [
-        *("etcdctl", f"--cacert={files.authorities}", f"--cert={own.certificate}", f"--key={own.key}"),
+        *(
+            "etcdctl",
+            f"--cacert={files.authorities}",
+            f"--cert={administrator.certificate}",
+            f"--key={administrator.key}",
+        ),
         *(() if is_aimed else (f"--endpoints={endpoint(files)}",)),
         *arguments,
     ]
@@ -333,26 +340,26 @@ def _tls(files: Files) -> Tls:
 
 async def voters(admin: EtcdAdmin) -> list[str]:
     """Return the client endpoints of all voting members, as `address:port`."""
-    return sorted(at for each in await by_voter(admin) for at in each)
+    return sorted(at for voter in await by_voter(admin) for at in voter)
 
 
 async def by_voter(admin: EtcdAdmin) -> list[list[str]]:
     """Return the client endpoints of each voting member."""
     return sorted(
-        clients_of(each) for each in await admin.members() if each.client_urls and not each.is_learner
+        clients_of(member) for member in await admin.members() if member.client_urls and not member.is_learner
     )
 
 
 def clients_of(member: Member) -> list[str]:
-    return sorted(each.removeprefix("https://") for each in member.client_urls)
+    return sorted(client_url.removeprefix("https://") for client_url in member.client_urls)
 
 
 async def announce(files: Files, admin: EtcdAdmin, own: Addresses) -> None:
     """Set the peer URLs of the member that serves clients at these addresses."""
     peers = peer_urls(files, own)
-    for each in await admin.members():
-        if clients_of(each) == endpoints(files, own) and set(each.peer_urls) != set(peers):
-            await admin.move(each.id, *peers)
+    for member in await admin.members():
+        if clients_of(member) == endpoints(files, own) and set(member.peer_urls) != set(peers):
+            await admin.move(member.id, *peers)
 
 
 async def until_ready(files: Files, admin: EtcdAdmin, has_ended: Callable[[], bool] = lambda: False) -> None:

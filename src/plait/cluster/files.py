@@ -26,7 +26,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from plait.cluster.certificates import Identity, each_of, is_key_of, new_key, request
+from plait.cluster.certificates import Identity, is_key_of, new_key, request, split_bundle
 from plait.input_file import read_key_pair
 from plait.model.membership import Recovery
 from plait.net.files import replace_file
@@ -75,10 +75,10 @@ class RenewablePaths(Paths):
             if not (self.key.is_symlink() and self.certificate.is_symlink()):
                 # An earlier version wrote plain files: their content stays while they become links.
                 with suppress(FileNotFoundError):
-                    self._turn_to(self.read())
+                    self._switch_to(self.read())
                 for path in (self.key, self.certificate):
-                    _link(path, f"{self._current.name}/{path.name}")
-            self._turn_to(identity)
+                    _replace_link(path, f"{self._current.name}/{path.name}")
+            self._switch_to(identity)
 
     def remove(self) -> None:
         """Remove the pair, and the former one."""
@@ -95,15 +95,15 @@ class RenewablePaths(Paths):
     def _folders(self) -> list[Path]:
         return [Path(f"{self._current}.{number}") for number in (0, 1)]
 
-    def _turn_to(self, identity: Identity) -> None:
-        idle = next(each for each in self._folders if each.name != self._current.resolve().name)
+    def _switch_to(self, identity: Identity) -> None:
+        idle = next(folder for folder in self._folders if folder.name != self._current.resolve().name)
         fresh = Paths(idle / self.certificate.name, idle / self.key.name)
         fresh.write(identity)
         # The owner of the former key, such as etcd's user, can read the new one from its first moment.
         idle.chmod(0o755)
         if self.key.exists():
             os.chown(fresh.key, self.key.stat().st_uid, -1)
-        _link(self._current, idle.name)
+        _replace_link(self._current, idle.name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,12 +185,12 @@ class Files:
     def signer(self) -> Identity:
         """Return the CA whose key this manager has, which during a rotation may not be the first."""
         both = self.authority.read()
-        known = [each.encode() for each in each_of(both.certificate.decode())]
+        known = [certificate.encode() for certificate in split_bundle(both.certificate.decode())]
         return Identity(next((each for each in known if is_key_of(both.key, each)), known[0]), both.key)
 
     def check_room(self) -> None:
         """Raise OSError if the files could not be written. The check leaves no file behind."""
-        folder = next(each for each in (self.folder, *self.folder.parents) if each.exists())
+        folder = next(path for path in (self.folder, *self.folder.parents) if path.exists())
         try:
             with tempfile.TemporaryFile(dir=folder) as probe:
                 probe.write(bytes(_ALL_BYTES))
@@ -217,7 +217,7 @@ def write(path: Path, content: bytes, *, mode: int = 0o644) -> None:
     replace_file(path, content, mode=mode)
 
 
-def _link(path: Path, target: str) -> None:
+def _replace_link(path: Path, target: str) -> None:
     """Make `path` a symbolic link, in one step. Raises OSError."""
     fresh = path.with_name(f".{path.name}.link")
     fresh.unlink(missing_ok=True)

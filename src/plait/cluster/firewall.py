@@ -37,20 +37,22 @@ class Firewall:
     def open(self, needs: Needs) -> None:
         """Allow the required traffic in ufw and firewalld, and remove earlier rules that are not needed."""
         self.close(but=needs.keys())
-        for opening, change in _changes({key: each for key, each in needs.items() if key.is_authenticated}):
+        for opening, change in _needed_changes(
+            {key: need for key, need in needs.items() if key.is_authenticated}
+        ):
             self._say(f"{'would ' if self._is_dry else ''}open the firewall: {shlex.join(change.do)}")
             if not self._is_dry:
-                self._write([*self._read(), (opening, change.undo)])
+                self._write_record([*self._read_record(), (opening, change.undo)])
                 self._run(change.do)
 
     def close(self, *, but: Collection[Opening] = ()) -> None:
         """Undo Plait's changes. One that fails is reported, and stays in the record."""
-        for entry in self._read():
+        for entry in self._read_record():
             opening, undo = entry
             if opening not in but:
                 self._say(f"{'would ' if self._is_dry else ''}close the firewall: {shlex.join(undo)}")
                 if not self._is_dry and self._run(undo):
-                    self._write([each for each in self._read() if each != entry])
+                    self._write_record([change for change in self._read_record() if change != entry])
 
     def missing(self, needs: Needs) -> list[str]:
         """Return the commands that the operator still has to run, and report them."""
@@ -58,11 +60,11 @@ class Firewall:
         if not blocked:
             return []
         lines = list(commands(blocked))
-        is_saved = all(each.is_ufw or each.is_firewalld for each in blocked)
+        is_saved = all(block.is_ufw or block.is_firewalld for block in blocked)
         saving = "" if is_saved else ", and add them to its saved rules"
         self._say(f"This host's firewall drops the cluster's traffic. Run these commands{saving}:")
-        self._say("\n".join(f"    {each}" for each in lines))
-        if not all(each.opening.is_authenticated for each in blocked):
+        self._say("\n".join(f"    {line}" for line in lines))
+        if not all(block.opening.is_authenticated for block in blocked):
             self._say("Tunnels are not encrypted: limit their rules to the addresses of the other hosts.")
         return lines
 
@@ -74,7 +76,7 @@ class Firewall:
             return False
         return True
 
-    def _read(self) -> Record:
+    def _read_record(self) -> Record:
         try:
             return msgspec.json.decode(self._file.read_bytes(), type=Record)
         except FileNotFoundError:
@@ -82,14 +84,14 @@ class Firewall:
         except msgspec.DecodeError:
             raise OSError(f"{self._file} is damaged: remove it, and remove Plait's firewall rules") from None
 
-    def _write(self, record: Record) -> None:
+    def _write_record(self, record: Record) -> None:
         if record:
             write(self._file, msgspec.json.encode(list(dict.fromkeys(record))), mode=0o600)
         else:
             self._file.unlink(missing_ok=True)
 
 
-def _changes(needs: Needs) -> Iterator[tuple[Opening, Change]]:
+def _needed_changes(needs: Needs) -> Iterator[tuple[Opening, Change]]:
     """Return the changes. An inactive ufw gets them too, so that a later `ufw enable` blocks nothing."""
     if shutil.which("ufw") is not None:
         try:
@@ -97,21 +99,21 @@ def _changes(needs: Needs) -> Iterator[tuple[Opening, Change]]:
         except OSError:
             pass  # `Firewall.missing` names the commands if this ufw drops anything.
         else:
-            yield from ((each, by_ufw(each)) for each in needs if not _has_rule(added, each))
+            yield from ((opening, by_ufw(opening)) for opening in needs if not _has_rule(added, opening))
     for block in blocks(listing.read(), needs):
         if block.is_firewalld and not block.drop.chain.name.endswith("_deny"):
-            yield from ((block.opening, each) for each in block.changes)
+            yield from ((block.opening, change) for change in block.changes)
 
 
 def _has_rule(added: str, opening: Opening) -> bool:
     """Return whether the output of `ufw show added` has an incoming rule for this port or device."""
     rules = [line.partition(" comment ")[0] for line in added.splitlines() if line.startswith("ufw ")]
-    for words in (each.split() for each in rules if not {"out", "route"} & set(each.split())):
+    for words in (rule.split() for rule in rules if not {"out", "route"} & set(rule.split())):
         if opening.device:
             if opening.device in words:
                 return True
         elif {"udp", "tcp"} & set(re.split(r"[ /]", " ".join(words))) <= {opening.protocol}:
-            lists = (each for each in words if re.fullmatch(r"[0-9,:]+(/udp|/tcp)?", each))
+            lists = (word for word in words if re.fullmatch(r"[0-9,:]+(/udp|/tcp)?", word))
             ranges = re.findall(r"([0-9]+)(?::([0-9]+))?", " ".join(lists))
             if any(int(first) <= opening.port <= int(last or first) for first, last in ranges):
                 return True

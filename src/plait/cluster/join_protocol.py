@@ -121,7 +121,7 @@ class Admitted(msgspec.Struct, frozen=True):
     @property
     def by_manager(self) -> list[list[str]]:
         """All endpoints of each manager. Earlier versions send and read only `managers`, with one each."""
-        return self.endpoints or [[each] for each in self.managers]
+        return self.endpoints or [[manager] for manager in self.managers]
 
 
 class Authority(msgspec.Struct, frozen=True):
@@ -153,20 +153,21 @@ class NoAnswer(NotAdmitted):
 A = TypeVar("A", Authorities, Admitted, Authority, Deleted)
 
 
-async def ask_stranger(address: str, port: int) -> Authorities:
+async def ask_unverified(address: str, port: int) -> Authorities:
     """Return the answer of a manager that is not authenticated. Raises NotAdmitted."""
     unproven = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unproven.check_hostname, unproven.verify_mode = False, ssl.CERT_NONE
-    return await _ask(address, port, unproven, AskAuthorities(), Authorities)
+    return await _exchange(address, port, unproven, AskAuthorities(), Authorities)
 
 
 async def authority(token: Token) -> str:
     """Return the PEM certificate of the CA that a token names. Raises NotAdmitted."""
-    told = await ask_stranger(token.address, token.port)
+    response = await ask_unverified(token.address, token.port)
     # An impostor could add other CAs, so they are trusted only after this CA has authenticated the manager.
     try:
         told_of = {
-            certificates.fingerprint(each.encode()): each for each in certificates.each_of(told.certificates)
+            certificates.fingerprint(certificate.encode()): certificate
+            for certificate in certificates.split_bundle(response.certificates)
         }
     except ValueError:
         told_of = {}
@@ -175,11 +176,11 @@ async def authority(token: Token) -> str:
             f"{token.address}:{token.port} does not belong to this token's cluster, so the secret was not "
             "sent: create a new token on a manager"
         )
-    ahead_s = time.time() - told.now
+    ahead_s = time.time() - response.now
     if abs(ahead_s) > CLOCKS_AGREE_S:
         raise NotAdmitted(
-            f"this host's clock is {_span(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'} the "
-            "manager's: set it, for example with 'timedatectl set-ntp true'"
+            f"this host's clock is {_duration_text(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'} "
+            "the manager's: set it, for example with 'timedatectl set-ntp true'"
         )
     return told_of[token.authority]
 
@@ -197,10 +198,10 @@ async def ask(
     context.check_hostname = False
     if member is not None:
         load_key_pair(context, member.certificate, member.key)
-    return await _ask(address, port, context, question, kind)
+    return await _exchange(address, port, context, question, kind)
 
 
-async def _ask(address: str, port: int, context: ssl.SSLContext, question: Question, kind: type[A]) -> A:
+async def _exchange(address: str, port: int, context: ssl.SSLContext, question: Question, kind: type[A]) -> A:
     at = endpoint_text(address, port)
     writer = None
     try:
@@ -208,7 +209,7 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
             reader, writer = await asyncio.open_connection(address, port, ssl=context, limit=MAX_BYTES)
             writer.write(msgspec.json.encode(question) + b"\n")
             answer = await reader.readline()
-        return _answer(answer, kind, at)
+        return _decode_response(answer, kind, at)
     except TimeoutError:
         raise NoAnswer(f"no manager answers at {at}: allow TCP port {port} in the firewall") from None
     except ssl.SSLCertVerificationError as error:
@@ -233,7 +234,7 @@ async def _ask(address: str, port: int, context: ssl.SSLContext, question: Quest
                 await writer.wait_closed()
 
 
-def _answer(line: bytes, kind: type[A], at: str) -> A:
+def _decode_response(line: bytes, kind: type[A], at: str) -> A:
     if not line:
         raise NoAnswer(
             f"the manager at {at} closed the connection: it is restarting, or this host's certificate is "
@@ -247,7 +248,7 @@ def _answer(line: bytes, kind: type[A], at: str) -> A:
         raise NotAdmitted(f"the server at {at} is not a Plait manager") from None
 
 
-def _span(seconds: float) -> str:
+def _duration_text(seconds: float) -> str:
     """Format a duration, such as "3 hours" or "2 days"."""
     for unit, length in (("day", 86400.0), ("hour", 3600.0), ("minute", 60.0)):
         if seconds >= length:

@@ -31,22 +31,28 @@ async def locate(token: Token) -> Token:
 
     async def answers(address: str) -> bool:
         with suppress(NotAdmitted, ValueError):
-            told = certificates.each_of((await join_protocol.ask_stranger(address, token.port)).certificates)
-            return token.authority in (certificates.fingerprint(each.encode()) for each in told)
+            authorities = certificates.split_bundle(
+                (await join_protocol.ask_unverified(address, token.port)).certificates
+            )
+            return token.authority in (
+                certificates.fingerprint(certificate.encode()) for certificate in authorities
+            )
         return False
 
     if not token.others:
         return token
     routed = reaching.candidates(token.addresses)
-    likeliest = next((each for each in token.addresses if each in routed), token.address)
+    likeliest = next((address for address in token.addresses if address in routed), token.address)
     return replace(token, address=await reaching.best(token.addresses, answers) or likeliest, others=())
 
 
 async def find_store(files: Files, token: Token, admitted: Admitted) -> list[str]:
     """Return one etcd endpoint of each manager for a host that has just joined. Raises NotAdmitted."""
     managers = admitted.by_manager
-    known = [endpoint(at)[0] for each in managers for at in each]
-    if token.address not in known and not any([await reaching.answering(files, each) for each in managers]):
+    known = [endpoint(at)[0] for manager in managers for at in manager]
+    if token.address not in known and not any(
+        [await reaching.answering(files, manager) for manager in managers]
+    ):
         raise NotAdmitted(
             f"the store does not answer at {', '.join(known)}: run 'plait cluster set-address "
             f"{token.address}' on the manager, then repeat this command"
@@ -57,7 +63,7 @@ async def find_store(files: Files, token: Token, admitted: Admitted) -> list[str
 
 def manager_addresses(files: Files) -> list[str]:
     """Return the managers' addresses that may work from here, those in use first."""
-    others = (at for each in options.manager_addresses(files) for at in reaching.candidates(each))
+    others = (at for manager in options.manager_addresses(files) for at in reaching.candidates(manager))
     return list(dict.fromkeys((*options.managers(files), *others)))
 
 
@@ -102,7 +108,10 @@ def is_of(files: Files, token: Token) -> bool:
 def trusted_by(files: Files) -> tuple[str, ...]:
     """Return the fingerprints of the CAs that this host trusts, or on a manager those that etcd trusts."""
     known = files.etcd_authorities if files.etcd_authorities.exists() else files.authorities
-    return tuple(certificates.fingerprint(each.encode()) for each in certificates.each_of(known.read_text()))
+    return tuple(
+        certificates.fingerprint(certificate.encode())
+        for certificate in certificates.split_bundle(known.read_text())
+    )
 
 
 async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
@@ -126,13 +135,13 @@ async def greet_managers(files: Files, others: Iterable[str] = ()) -> dict[str, 
     A manager sends its certificate, so that they open their peer port to its source address.
     """
     trusted, answers = files.authorities.read_text(), {}
-    own = files.server if files.server.certificate.exists() else None
+    identity = files.server if files.server.certificate.exists() else None
 
     async def greet(address: str) -> None:
         with suppress(NotAdmitted, TimeoutError):
             async with asyncio.timeout(join_protocol.GREETS_WITHIN_S):
                 answers[address] = await join_protocol.ask(
-                    address, JOIN_PORT, AskAuthorities(), Authorities, trusted=trusted, member=own
+                    address, JOIN_PORT, AskAuthorities(), Authorities, trusted=trusted, member=identity
                 )
 
     await asyncio.gather(*map(greet, {*manager_addresses(files), *others}))

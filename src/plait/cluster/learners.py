@@ -26,7 +26,7 @@ def address_of(member: Member) -> str:
 
 def addresses_of(member: Member) -> set[str]:
     """Return all of a member's peer addresses."""
-    return {urlsplit(each).hostname or "" for each in member.peer_urls}
+    return {urlsplit(url).hostname or "" for url in member.peer_urls}
 
 
 def host_of(member: Member, members: Sequence[Member], managers: Sequence[Admission]) -> str:
@@ -35,17 +35,18 @@ def host_of(member: Member, members: Sequence[Member], managers: Sequence[Admiss
         return member.name
     waiting = _without_etcd(members, managers)
     # A manager's record has the source address of its packets, which may differ from its etcd's address.
-    likely = [each for each in waiting if each.address in addresses_of(member)] or waiting
+    likely = [manager for manager in waiting if manager.address in addresses_of(member)] or waiting
     return likely[0].host if len(likely) == 1 else address_of(member)
 
 
 def abandoned(members: Sequence[Member], managers: Sequence[Admission]) -> list[Member]:
     """Return the learners whose host was deleted or demoted."""
-    names = {each.host for each in managers}
+    names = {manager.host for manager in managers}
     return [
-        each
-        for each in members
-        if each.is_learner and (each.name not in names if each.name else not _without_etcd(members, managers))
+        member
+        for member in members
+        if member.is_learner
+        and (member.name not in names if member.name else not _without_etcd(members, managers))
     ]
 
 
@@ -55,10 +56,10 @@ async def remove_abandoned(store: Store, admin: EtcdAdmin) -> None:
     async def reconcile(_: set[str]) -> None:
         # Read etcd's members first, so that the host of each learner among them is already recorded.
         members = await admin.members()
-        if any(each.is_learner for each in members):
-            for each in abandoned(members, await admission.managers(store)):
-                await admin.remove(each.id)
-                log.info("removed the learner of a host that is no manager", at=address_of(each))
+        if any(member.is_learner for member in members):
+            for learner in abandoned(members, await admission.managers(store)):
+                await admin.remove(learner.id)
+                log.info("removed the learner of a host that is no manager", at=address_of(learner))
 
     await keep_reconciled(store, [keys.ADMITTED], reconcile, what="members of etcd")
 
@@ -66,5 +67,5 @@ async def remove_abandoned(store: Store, admin: EtcdAdmin) -> None:
 def _without_etcd(members: Sequence[Member], managers: Sequence[Admission]) -> list[Admission]:
     """Return the managers whose etcd has never started."""
     # An etcd that was taken over keeps its own name, so its address counts, too.
-    started = {text for each in members if each.name for text in (each.name, *addresses_of(each))}
-    return [each for each in managers if started.isdisjoint((each.host, each.address))]
+    started = {text for member in members if member.name for text in (member.name, *addresses_of(member))}
+    return [manager for manager in managers if started.isdisjoint((manager.host, manager.address))]

@@ -35,28 +35,28 @@ class Leaver:
     def steps(self) -> list[Step]:
         works = {
             **({} if self.is_forced else {"check that this host has no ports": self._check_empty}),
-            **({"remove this manager's etcd": self._resign} if self.files.is_manager else {}),
-            "stop the agent": self._stop,
-            f"delete host {self.host!r} from the cluster": self._forget,
-            "remove this host's connection to the mesh, and its certificates": self._remove,
+            **({"remove this manager's etcd": self._remove_etcd} if self.files.is_manager else {}),
+            "stop the agent": self._stop_agent,
+            f"delete host {self.host!r} from the cluster": self._delete_host,
+            "remove this host's connection to the mesh, and its certificates": self._remove_mesh_and_files,
         }
-        return [Step(what, lambda: False, work) for what, work in works.items()]
+        return [Step(title, lambda: False, work) for title, work in works.items()]
 
     async def _check_empty(self) -> None:
-        async with self._store() as store:
-            if ports := await self._ports(store):
+        async with self._open_store() as store:
+            if ports := await self._count_ports(store):
                 raise MachineError(
                     f"host {self.host!r} has {counted(ports, 'port')}: move or delete them first ('plait "
                     f"port list --host {self.host}'), or leave with --force"
                 )
 
-    async def _resign(self) -> None:
+    async def _remove_etcd(self) -> None:
         managing.ensure_administrator(self.files)
-        own = addresses.of_etcd(self.files)
+        own_addresses = addresses.of_etcd(self.files)
         with self._unless_forced():
             async with etcd.administration(self.files) as admin:
-                self._was_last = own is not None and await etcd.voters(admin) == etcd.endpoints(
-                    self.files, own
+                self._was_last = own_addresses is not None and await etcd.voters(admin) == etcd.endpoints(
+                    self.files, own_addresses
                 )
             if not self._was_last:
                 await managing.demote(self.files, self.host)
@@ -71,24 +71,24 @@ class Leaver:
             services.disable(services.MANAGER)
             etcd.switch_off(self.files)
 
-    async def _stop(self) -> None:
+    async def _stop_agent(self) -> None:
         services.disable(services.AGENT, services.RENEWAL)
 
-    async def _forget(self) -> None:
+    async def _delete_host(self) -> None:
         if self._was_last:
             return
-        async with self._store() as store:
-            if await self._ports(store) is not None:
+        async with self._open_store() as store:
+            if await self._count_ports(store) is not None:
                 try:
                     await admission.forget(store, self.host)
                 except StoreDenied:
                     await delete_by_manager(self.files, self.host)
 
-    async def _remove(self) -> None:
+    async def _remove_mesh_and_files(self) -> None:
         await asyncio.to_thread(self.leave_mesh)
         self.files.remove()
 
-    async def _ports(self, store: Store) -> int | None:
+    async def _count_ports(self, store: Store) -> int | None:
         """Return how many ports the host has; None if the cluster has deleted it already."""
         try:
             return len((await store.snapshot(keys.bound.prefix(self.host))).items)
@@ -96,7 +96,7 @@ class Leaver:
             return None
 
     @asynccontextmanager
-    async def _store(self) -> AsyncIterator[Store]:
+    async def _open_store(self) -> AsyncIterator[Store]:
         store = open_store(options.read(self.files)["store"])
         try:
             with self._unless_forced():

@@ -48,14 +48,14 @@ def faults(folder: Path) -> Iterator[Fault]:
     if command:
         remedy = _REMEDIES.get(command, "repeat it")
         yield Fault(f"'plait cluster {command}' has not finished on this host", remedy)
-    addresses, chosen = etcd_addresses(folder), _text(folder / "cluster.toml")
+    addresses, chosen = etcd_addresses(folder), _read_or_empty(folder / "cluster.toml")
     if not chosen:
         return
     named = re.search('^underlay_address = "(.+)"$', chosen, re.M)
     of_nat = "".join(re.findall("^advertised_addresses = .*", chosen, re.M))
-    needed = etcd_bound(folder) or [each for each in addresses if f'"{each}"' not in of_nat][:1]
-    is_voter = any(re.search(rf"[/,]\[?{re.escape(each)}\]?:", chosen) for each in addresses)
-    if gone := [each for each in needed if not _is_local(each)]:
+    needed = etcd_bound(folder) or [address for address in addresses if f'"{address}"' not in of_nat][:1]
+    is_voter = any(re.search(rf"[/,]\[?{re.escape(address)}\]?:", chosen) for address in addresses)
+    if gone := [address for address in needed if not _is_local(address)]:
         yield Fault(f"this manager's etcd listens at {gone[0]}, {_IS_GONE}", _SET_ADDRESS)
     elif named and not _is_local(named[1]):
         yield Fault(f"this host has joined with --address {named[1]}, {_IS_GONE}", _SET_ADDRESS)
@@ -92,7 +92,7 @@ def unfinished(folder: Path) -> str:
     if os.path.exists(folder / "pki/recovering"):
         return "recover"
     # Earlier versions wrote no such file, and another command may have removed it since.
-    has_etcd, is_member = (os.path.exists(folder / each) for each in ("etcd.env", "cluster.toml"))
+    has_etcd, is_member = (os.path.exists(folder / name) for name in ("etcd.env", "cluster.toml"))
     if is_member:
         return "promote" if os.path.exists(folder / "pki/ca.key") and not has_etcd else ""
     return "init" if has_etcd else ""
@@ -100,7 +100,7 @@ def unfinished(folder: Path) -> str:
 
 def is_leaving(folder: Path) -> bool:
     """Whether `plait cluster leave` has begun on this host."""
-    return _text(folder / UNFINISHED) == "leave"
+    return _read_or_empty(folder / UNFINISHED) == "leave"
 
 
 def etcd_address(folder: Path) -> str | None:
@@ -115,12 +115,12 @@ def etcd_addresses(folder: Path) -> tuple[str, ...]:
 
 def etcd_bound(folder: Path) -> tuple[str, ...]:
     """Return the addresses that this host's etcd binds; none if it listens at any."""
-    return tuple(each for each in _addresses_in(folder, "LISTEN_PEER_URLS") if each != ANY_ADDRESS)
+    return tuple(address for address in _addresses_in(folder, "LISTEN_PEER_URLS") if address != ANY_ADDRESS)
 
 
 def _addresses_in(folder: Path, setting: str) -> tuple[str, ...]:
-    urls = "".join(re.findall(f"^ETCD_{setting}=(.*)", _text(folder / "etcd.env"), re.M))
-    return tuple(each.strip("[]") for each in re.findall(r"https://([^,]+):\d+", urls))
+    urls = "".join(re.findall(f"^ETCD_{setting}=(.*)", _read_or_empty(folder / "etcd.env"), re.M))
+    return tuple(host.strip("[]") for host in re.findall(r"https://([^,]+):\d+", urls))
 
 
 @contextmanager
@@ -137,13 +137,13 @@ def running(folder: Path, command: str) -> Iterator[None]:
         except BlockingIOError:
             raise Busy from None
         marker.chmod(0o644)
-        former, before = marker.read_bytes(), _versions(folder)
+        former, before = marker.read_bytes(), _inodes(folder)
         try:
             file.truncate(0)
             file.write(command.encode())
             yield
         except BaseException:
-            if _versions(folder) == before:
+            if _inodes(folder) == before:
                 file.truncate(0)
                 file.write(former)
                 if not former:
@@ -152,9 +152,9 @@ def running(folder: Path, command: str) -> Iterator[None]:
         marker.unlink()
 
 
-def _versions(folder: Path) -> dict[Path, int]:
+def _inodes(folder: Path) -> dict[Path, int]:
     """Return the inode of each file, which changes with each write because files are replaced."""
-    return {each: each.lstat().st_ino for each in folder.rglob("*") if not each.is_dir()}
+    return {path: path.lstat().st_ino for path in folder.rglob("*") if not path.is_dir()}
 
 
 def _is_local(address: str) -> bool:
@@ -166,7 +166,7 @@ def _is_local(address: str) -> bool:
         return True  # Without evidence, no fault is reported.
 
 
-def _text(file: Path) -> str:
+def _read_or_empty(file: Path) -> str:
     try:
         return file.read_text(errors="replace")
     except OSError:

@@ -65,30 +65,34 @@ class NewManager:
             Step(
                 f"start etcd with TLS at {etcd.endpoint(self.files, self.own.first)}",
                 lambda: starting.has_etcd(self.files, self.own),
-                lambda: self._or_withdraw(self._start_etcd),
+                lambda: self._withdraw_on_failure(self._start_etcd),
             ),
-            Step("become a voting member of etcd", lambda: False, lambda: self._or_withdraw(self._vote)),
+            Step(
+                "become a voting member of etcd",
+                lambda: False,
+                lambda: self._withdraw_on_failure(self._become_voter),
+            ),
             starting.as_manager(),
         ]
 
     async def _get_key(self) -> None:
         # Ask even if the key is here, because the host may have been demoted since and must be recorded as a
         # manager.
-        told = await joining.ask_any(self.files, AskForAuthority(self.secret), Authority)
-        write(self.files.authority.key, told.key.encode(), mode=0o600)
+        response = await joining.ask_any(self.files, AskForAuthority(self.secret), Authority)
+        write(self.files.authority.key, response.key.encode(), mode=0o600)
 
-    async def _or_withdraw(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def _withdraw_on_failure(self, work: Callable[[], Awaitable[None]]) -> None:
         """Do `work`. If that fails, remove this host's learner, which would block other promotions."""
         try:
             await work()
         except (MachineError, StoreError):
             with suppress(MachineError, StoreError):
-                async with etcd.administration(self.files, *self._others()) as admin:
-                    own = await self._own_members(admin)
-                    if all(each.is_learner for each in own):
+                async with etcd.administration(self.files, *self._other_managers()) as admin:
+                    own_members = await self._own_members(admin)
+                    if all(member.is_learner for member in own_members):
                         etcd.switch_off(self.files)
-                        for each in own:
-                            await _remove(admin, each)
+                        for member in own_members:
+                            await _remove_member(admin, member)
             raise
 
     async def _own_members(self, admin: EtcdAdmin) -> list[Member]:
@@ -99,22 +103,22 @@ class NewManager:
             is_here = member.name == self.host or device_with_address(at) is not None
             return self.own.first in learners.addresses_of(member) or (member.is_learner and is_here)
 
-        return [each for each in await admin.members() if is_own(each)]
+        return [member for member in await admin.members() if is_own(member)]
 
     async def _start_etcd(self) -> None:
-        _check_version(await _oldest_version(self.files, self._others()))
-        async with etcd.administration(self.files, *self._others()) as admin:
-            for each in await self._own_members(admin):
+        _check_version(await _oldest_version(self.files, self._other_managers()))
+        async with etcd.administration(self.files, *self._other_managers()) as admin:
+            for member in await self._own_members(admin):
                 # An earlier attempt was interrupted. Its data may lack entries that the other members assume
                 # it has.
-                await _remove(admin, each)
+                await _remove_member(admin, member)
             members = await self._add_learner(admin)
         await joining.greet_managers(
-            self.files, (at for each in members for at in learners.addresses_of(each))
+            self.files, (at for member in members for at in learners.addresses_of(member))
         )
         etcd.stop(self.files)
         shutil.rmtree(etcd.DATA, ignore_errors=True)
-        peers = {each.name or self.host: each.peer_urls for each in members}
+        peers = {member.name or self.host: member.peer_urls for member in members}
         text = etcd.settings(self.files, self.host, self.own, members=peers, is_first=False)
         try:
             await starting.start_etcd(self.files, text)
@@ -126,9 +130,9 @@ class NewManager:
             ) from None
 
     async def _add_learner(self, admin: EtcdAdmin) -> list[Member]:
-        own = etcd.peer_urls(self.files, self.own)
+        peer_urls = etcd.peer_urls(self.files, self.own)
         try:
-            return await _when_possible(lambda: admin.add_learner(*own), _LEARNS_WITHIN_S)
+            return await _retry_transient(lambda: admin.add_learner(*peer_urls), _LEARNS_WITHIN_S)
         except StoreError:
             if not (waiting := await unfinished_promotions(self.files, besides=self.host)):
                 raise
@@ -137,34 +141,36 @@ class NewManager:
             f"repeat it there, or run 'plait cluster demote {waiting[0]}' on a manager"
         )
 
-    async def _vote(self) -> None:
+    async def _become_voter(self) -> None:
         # Only the leader promotes, because a follower does not answer a client that authenticates by
         # certificate (3.4).
-        *first, last = self._others() or [etcd.endpoint(self.files)]
+        *first, last = self._other_managers() or [etcd.endpoint(self.files)]
         for manager in first:
             with suppress(StoreUnavailable):
-                return await self._vote_by(manager)
-        return await self._vote_by(last)
+                return await self._become_voter_through(manager)
+        return await self._become_voter_through(last)
 
-    async def _vote_by(self, manager: str) -> None:
+    async def _become_voter_through(self, manager: str) -> None:
         async with etcd.administration(self.files, manager) as admin:
-            own = (each for each in await admin.members() if self.own.first in learners.addresses_of(each))
-            if (member := next(own, None)) is None:
+            own_members = (
+                member for member in await admin.members() if self.own.first in learners.addresses_of(member)
+            )
+            if (member := next(own_members, None)) is None:
                 raise MachineError(
                     "another manager has removed this host's etcd in the meantime: repeat this command"
                 )
             if member.is_learner:
-                await _when_possible(lambda: admin.promote(member.id), _LEARNS_WITHIN_S)
+                await _retry_transient(lambda: admin.promote(member.id), _LEARNS_WITHIN_S)
             await reaching.follow(self.files, await etcd.by_voter(admin))
         options.change(self.files, addresses.as_options(self.own.named, sets_underlay=False))
         services.restart(services.AGENT)
 
-    def _others(self) -> list[str]:
+    def _other_managers(self) -> list[str]:
         """Return the etcd endpoints of the existing managers."""
         return [
-            etcd.endpoint(self.files, each)
-            for each in options.managers(self.files)
-            if each not in self.own.advertised
+            etcd.endpoint(self.files, manager)
+            for manager in options.managers(self.files)
+            if manager not in self.own.advertised
         ]
 
 
@@ -175,8 +181,8 @@ async def unfinished_promotions(files: Files, *, besides: str = "") -> list[str]
     """
     async with etcd.store(files) as store, etcd.administration(files) as admin:
         members, managers = await admin.members(), await admission.managers(store)
-    others = [each for each in managers if each.host != besides]
-    return [learners.host_of(each, members, others) for each in members if each.is_learner]
+    others = [manager for manager in managers if manager.host != besides]
+    return [learners.host_of(member, members, others) for member in members if member.is_learner]
 
 
 def ensure_administrator(files: Files) -> None:
@@ -194,31 +200,33 @@ async def demote(files: Files, name: str) -> None:
     ensure_administrator(files)
     async with etcd.store(files) as store, etcd.administration(files) as admin:
         members, managers = await admin.members(), await admission.managers(store)
-        hosts = {each: learners.host_of(each, members, managers) for each in members}
+        hosts = {member: learners.host_of(member, members, managers) for member in members}
         is_own = name == options.read(files)["host"]
         names = {name, local_faults.etcd_address(files.folder)} if is_own else {name}
-        found = [each for each in members if names & {hosts[each], *learners.addresses_of(each)}]
-        staying = [each for each in await etcd.by_voter(admin) if each not in map(etcd.clients_of, found)]
+        matching = [member for member in members if names & {hosts[member], *learners.addresses_of(member)}]
+        staying = [
+            voter for voter in await etcd.by_voter(admin) if voter not in map(etcd.clients_of, matching)
+        ]
         if not staying:
             raise MachineError(f"host {name!r} is the last manager: promote another host first")
         # An earlier attempt may have removed its etcd already.
-        if not (found or is_own or any(each.host == name for each in managers)):
+        if not (matching or is_own or any(manager.host == name for manager in managers)):
             raise MachineError(
                 f"host {name!r} is not a manager: the managers are {', '.join(sorted(hosts.values()))}"
             )
     # Send the request to the other members, because a member that removes itself stops before it answers.
     async with etcd.administration(files, *await reaching.choose(files, staying)) as admin:
-        for each in found:
-            await _remove(admin, each)
+        for member in matching:
+            await _remove_member(admin, member)
     await reaching.follow(files, staying)
     async with etcd.store(files) as store:
-        for host in {name, *map(hosts.__getitem__, found)} & {each.host for each in managers}:
+        for host in {name, *map(hosts.__getitem__, matching)} & {manager.host for manager in managers}:
             await admission.resigned(store, host)
 
 
-async def _remove(admin: EtcdAdmin, member: Member) -> None:
+async def _remove_member(admin: EtcdAdmin, member: Member) -> None:
     try:
-        await _when_possible(lambda: admin.remove(member.id), within_s=_SETTLES_WITHIN_S)
+        await _retry_transient(lambda: admin.remove(member.id), within_s=_SETTLES_WITHIN_S)
     except StoreError as error:
         if "unhealthy cluster" not in str(error):
             raise
@@ -281,24 +289,24 @@ async def _oldest_version(files: Files, managers: Sequence[str]) -> str:
     if not versions:
         async with etcd.administration(files, *managers) as admin:
             versions.append(await admin.version())
-    return min(versions, key=_minor)
+    return min(versions, key=_minor_version)
 
 
 def _check_version(of_cluster: str) -> None:
     """Raise MachineError if this host's etcd is older, because it could not read what the others write."""
-    own = etcd.installed_version()
-    if own and _minor(own) < _minor(of_cluster):
+    installed = etcd.installed_version()
+    if installed and _minor_version(installed) < _minor_version(of_cluster):
         raise MachineError(
-            f"this host has etcd {own}, but the cluster runs {of_cluster}: install {of_cluster} on this "
-            "host too"
+            f"this host has etcd {installed}, but the cluster runs {of_cluster}: install {of_cluster} on "
+            "this host too"
         )
 
 
-def _minor(version: str) -> tuple[int, ...]:
+def _minor_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".")[:2])
 
 
-async def _when_possible(work: Callable[[], Awaitable[T]], within_s: float) -> T:
+async def _retry_transient(work: Callable[[], Awaitable[T]], within_s: float) -> T:
     """Retry a membership change while etcd returns a transient error. Raises StoreError."""
     deadline = asyncio.get_running_loop().time() + within_s
     while True:

@@ -42,8 +42,8 @@ def shared(encryption: str, mesh: MeshOptions) -> dict[str, Any]:
 
 def store_url(files: Files, managers: Sequence[str]) -> str:
     """Return the URL of the managers' etcd for this host; `managers` are `address:port`."""
-    own = files.host
-    secrets = f"ca={files.authorities}&cert={own.certificate}&key={own.key}"
+    identity = files.host
+    secrets = f"ca={files.authorities}&cert={identity.certificate}&key={identity.key}"
     return f"etcds://{','.join(managers)}?{secrets}"
 
 
@@ -61,33 +61,33 @@ def change(files: Files, options: Mapping[str, Any]) -> bool:
     after = {name: value for name, value in {**before, **options}.items() if value is not None}
     if after == before:
         return False
-    lines = (f"{name} = {_toml(value)}\n" for name, value in after.items())
+    lines = (f"{name} = {_toml_value(value)}\n" for name, value in after.items())
     write(files.options, (_HEAD + "".join(lines)).encode())
     return True
 
 
-def _toml(value: object) -> str:
+def _toml_value(value: object) -> str:
     """Return a value as TOML, which is JSON with DEL escaped (TOML 1.0, "String")."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 def note_managers(files: Files, endpoints: Sequence[Sequence[str]]) -> None:
     """Keep all addresses of the managers, each of which has these etcd endpoints."""
-    addresses = sorted([endpoint(at)[0] for at in each] for each in endpoints)
-    if addresses != _noted(files):
+    addresses = sorted([endpoint(at)[0] for at in manager] for manager in endpoints)
+    if addresses != _saved_addresses(files):
         write(files.pki / "managers", msgspec.json.encode(addresses))
 
 
 def manager_addresses(files: Files) -> list[list[str]]:
     """Return all addresses of each manager, the one in use first."""
-    noted = _noted(files)
+    noted = _saved_addresses(files)
     return [
-        list(dict.fromkeys((used, *(at for each in noted if used in each for at in each))))
+        list(dict.fromkeys((used, *(at for addresses in noted if used in addresses for at in addresses))))
         for used in managers(files)
     ]
 
 
-def _noted(files: Files) -> list[list[str]]:
+def _saved_addresses(files: Files) -> list[list[str]]:
     with suppress(OSError, msgspec.DecodeError):
         return msgspec.json.decode((files.pki / "managers").read_bytes(), type=list[list[str]])
     return []
@@ -96,4 +96,4 @@ def _noted(files: Files) -> list[list[str]]:
 def managers(files: Files) -> list[str]:
     """Return one address of each manager, from the URL of the store."""
     servers = split_url(str(read(files).get("store", ""))).netloc
-    return [urlsplit(f"//{each}").hostname or "" for each in servers.split(",") if each]
+    return [urlsplit(f"//{server}").hostname or "" for server in servers.split(",") if server]

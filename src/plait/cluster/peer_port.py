@@ -44,22 +44,25 @@ class PeerPort:
     def admit(self, address: str) -> None:
         """Open the port to a manager, before this returns."""
         self._proven_at[address.partition("%")[0]] = time.monotonic()
-        self._write()
+        self._write_filter()
 
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            self._write()
+            self._write_filter()
             await asyncio.sleep(WRITE_EVERY_S)
 
-    def _write(self) -> None:
+    def _write_filter(self) -> None:
         if etcd.port(self._files) != etcd.OWN_PORT:
             return
         port, oldest = etcd.OWN_PORT + 1, time.monotonic() - REMEMBER_S
         self._proven_at = {address: at for address, at in self._proven_at.items() if at > oldest}
-        known = (at for each in options.manager_addresses(self._files) for at in each)
+        known = (at for addresses in options.manager_addresses(self._files) for at in addresses)
         managers = map(ip_address, sorted({*self._proven_at, *known}))
-        rules = (f"ip{'6' * (each.version == 6)} saddr {each} tcp dport {port} accept" for each in managers)
+        rules = (
+            f"ip{'6' * (manager.version == 6)} saddr {manager} tcp dport {port} accept"
+            for manager in managers
+        )
         try:
             namespaces.run("nft", "-f", "-", lines=_TABLE.format(accepted="\n".join(rules), port=port))
         except (namespaces.NamespaceUnusable, OSError) as error:

@@ -35,7 +35,7 @@ def candidates(addresses: Sequence[str]) -> list[str]:
 async def best(addresses: Sequence[str], answers: Callable[[str], Coroutine[Any, Any, bool]]) -> str | None:
     """Try a manager's addresses at once, and return the best that `answers`."""
     async with asyncio.TaskGroup() as group:
-        tries = {each: group.create_task(answers(each)) for each in candidates(addresses)}
+        tries = {address: group.create_task(answers(address)) for address in candidates(addresses)}
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWERS_WITHIN_S) as limit:
                 for attempt in asyncio.as_completed(tries.values()):
@@ -45,10 +45,10 @@ async def best(addresses: Sequence[str], answers: Callable[[str], Coroutine[Any,
                 for task in tries.values():
                     if await asyncio.shield(task):
                         break
-        found = next((each for each, task in tries.items() if task.done() and task.result()), None)
+        answered = next((address for address, task in tries.items() if task.done() and task.result()), None)
         for task in tries.values():
             task.cancel()
-    return found
+    return answered
 
 
 async def choose(files: Files, managers: Sequence[Sequence[str]], *, trusted: str = "") -> list[str]:
@@ -58,7 +58,7 @@ async def choose(files: Files, managers: Sequence[Sequence[str]], *, trusted: st
         if len(endpoints) == 1:
             return endpoints[0]
         addresses, port = [endpoint(each)[0] for each in endpoints], endpoint(endpoints[0])[1]
-        present = (each for each in options.managers(files) if each in addresses)
+        present = (address for address in options.managers(files) if address in addresses)
         guess = next(present, None) or (candidates(addresses) or addresses)[-1]
         return endpoint_text(await answering(files, endpoints, trusted=trusted) or guess, port)
 

@@ -43,31 +43,34 @@ class Recoverer:
 
     def steps(self) -> list[Step]:
         files, plan = self.files, self.plan
-        own, settings = etcd.endpoint(files, plan.own.local), plan.settings
+        endpoint, settings = etcd.endpoint(files, plan.own.local), plan.settings
+        ca = "a new CA" if plan.has_new_ca else "the CA"
         works = {
             "set aside the data of this host's etcd, if it has any": self._set_aside,
-            f"sign a manager's certificates with {'a new' if plan.has_new_ca else 'the'} CA": self._sign,
-            "fill a new etcd from the copy": self._fill,
+            f"sign a manager's certificates with {ca}": self._sign_certificates,
+            "fill a new etcd from the copy": self._fill_etcd,
         }
         # A member keeps its options, because it may be at another stage of `plait cluster encrypt`.
         mesh = options.MeshOptions(settings.mesh_port, settings.mesh_network, settings.path_mtu_bytes)
         encryption = options.read(files).get("encryption", settings.encryption)
         named = addresses.as_options(plan.own.named, sets_underlay="underlay_address" in options.read(files))
-        *configure, start_agent = starting.as_member(files, plan.host, [own], encryption, named, mesh=mesh)
+        *configure, start_agent = starting.as_member(
+            files, plan.host, [endpoint], encryption, named, mesh=mesh
+        )
         return [
             *starting.before_etcd(files, plan.own),
-            *(Step(what, lambda: self.plan.is_filled, work) for what, work in works.items()),
-            Step(f"start etcd with TLS at {own}", lambda: False, self._open),
+            *(Step(title, lambda: self.plan.is_filled, work) for title, work in works.items()),
+            Step(f"start etcd with TLS at {endpoint}", lambda: False, self._start_etcd),
             *configure,
             starting.as_manager(),
             start_agent,
         ]
 
-    def _save(self) -> None:
+    def _save_plan(self) -> None:
         write(self.files.recovery_plan, msgspec.json.encode(self.plan), mode=0o600)
 
     async def _set_aside(self) -> None:
-        self._save()
+        self._save_plan()
         services.stop(services.RENEWAL_RUN)
         services.disable(services.MANAGER)
         settings = self.files.etcd_settings
@@ -76,7 +79,7 @@ class Recoverer:
         else:
             etcd.set_aside(self.files)
 
-    async def _sign(self) -> None:
+    async def _sign_certificates(self) -> None:
         files, plan = self.files, self.plan
         files.authority.write(certificates.Identity("".join(plan.authorities).encode(), plan.key))
         files.next_authority.unlink(missing_ok=True)
@@ -85,32 +88,34 @@ class Recoverer:
         files.note_recovery(plan.recovery)
         machine.forget(files.folder)
 
-    def _settings(self) -> str:
+    def _etcd_settings(self) -> str:
         peers = {self.plan.host: etcd.peer_urls(self.files, self.plan.own)}
         text = etcd.settings(self.files, self.plan.host, self.plan.own, members=peers, is_first=True)
         # The token changes the id of etcd's cluster, so that it refuses its former peers.
         return f"{text}ETCD_INITIAL_CLUSTER_TOKEN={self.plan.identity}\n"
 
-    async def _fill(self) -> None:
+    async def _fill_etcd(self) -> None:
         files, local = self.files, etcd.endpoint(self.files)
         await starting.start_etcd(
-            files, etcd.changed(self._settings(), {"LISTEN_CLIENT_URLS": f"https://{local}"})
+            files, etcd.changed(self._etcd_settings(), {"LISTEN_CLIENT_URLS": f"https://{local}"})
         )
         async with etcd.store(files, local) as store, etcd.administration(files, local) as admin:
-            for portion in commits(Put(*each) for each in self._records().items()):
+            for portion in commits(Put(*record) for record in self._restored_records().items()):
                 await store.commit([], portion)
-            await self._shut_out_lost(store)
+            await self._remove_lost_managers(store)
             await bootstrap.keep_hosts_alive(store)
             await bootstrap.admit_first(admin, self.plan.host)
             users = Users(store, admin, etcd_port=etcd.port(files))
-            for each in members(self.plan.copy):
-                await users.update(each.host)
+            for member in members(self.plan.copy):
+                await users.update(member.host)
         self.plan = replace(self.plan, is_filled=True)
-        self._save()
+        self._save_plan()
 
-    def _records(self) -> dict[str, bytes]:
+    def _restored_records(self) -> dict[str, bytes]:
         plan, copy = self.plan, self.plan.copy
-        admitted = [replace(each, is_manager=False) for each in members(copy) if each.host not in plan.dead]
+        admitted = [
+            replace(member, is_manager=False) for member in members(copy) if member.host not in plan.dead
+        ]
         admitted.append(bootstrap.own_admission(self.files, plan.host, plan.address))
         known = (key.removeprefix(keys.INVENTORY) for key in copy.records if key.startswith(keys.INVENTORY))
         # A join token names its CA, and may have been for the managers of the former one.
@@ -118,14 +123,14 @@ class Recoverer:
         return {
             **copy.records,
             **{key: value for key, value in copy.membership.items() if not key.startswith(dropped)},
-            **{keys.admitted(each.host): encode(each) for each in admitted},
+            **{keys.admitted(member.host): encode(member) for member in admitted},
             **{keys.accepted(host): plan.identity.encode() for host in {*known, plan.host}},
             keys.SETTINGS: encode(plan.settings),
             keys.RECOVERY: msgspec.json.encode(plan.recovery),
             keys.STORE_IDENTITY: encode(StoreIdentity(id=plan.identity, restored=copy.store)),
         }
 
-    async def _shut_out_lost(self, store: Store) -> None:
+    async def _remove_lost_managers(self, store: Store) -> None:
         for host in self.plan.recovery.lost:
             await store.commit([], [Delete(keys.host(host))])
             await note_silence(store, host, time.time(), on_purpose=True)
@@ -135,5 +140,5 @@ class Recoverer:
                 await Hosts(store).delete_containers(host)
                 await Hosts(store).delete(host)
 
-    async def _open(self) -> None:
-        await starting.start_etcd(self.files, self._settings())
+    async def _start_etcd(self) -> None:
+        await starting.start_etcd(self.files, self._etcd_settings())

@@ -63,25 +63,25 @@ def members(copy: Copy) -> list[Admission]:
 
 def choose_copy(files: Files, copies: Copies, file: Path | None) -> Copy:
     """Return this host's copy, or `file` with the newest membership. Raises MachineError, StoreError."""
-    own, lack = None, "this host has no current standby copy"
+    own_copy, lack = None, "this host has no current standby copy"
     try:
-        own = standby.read(copies.current) if files.is_member and copies.current.exists() else None
+        own_copy = standby.read(copies.current) if files.is_member and copies.current.exists() else None
     except StoreError:
         lack = f"{copies.current} is damaged"
     if file is None:
-        if own is None:
+        if own_copy is None:
             raise MachineError(
                 f"{lack}: run this on a manager or on one of the first five hosts by name, or name a file of "
                 f"any host's {copies.folder} with --from"
             )
-        return own
+        return own_copy
     named = standby.read(file)
-    if own is not None and own.origin.made_at > named.origin.made_at:
+    if own_copy is not None and own_copy.origin.made_at > named.origin.made_at:
         # Since then, hosts may have been revoked, or have changed their keys.
         of_hosts = (*OF_JOINED_HOSTS, keys.INVENTORY)
         records = {key: value for key, value in named.records.items() if not key.startswith(OF_JOINED_HOSTS)}
-        records |= {key: value for key, value in own.records.items() if key.startswith(of_hosts)}
-        return replace(named, records=records, membership=own.membership)
+        records |= {key: value for key, value in own_copy.records.items() if key.startswith(of_hosts)}
+        return replace(named, records=records, membership=own_copy.membership)
     if keys.SETTINGS not in named.membership:
         raise MachineError(
             f"{file} is a dump without the cluster's membership: run this on a host with a standby copy, or "
@@ -95,17 +95,20 @@ async def decide(
 ) -> Plan:
     """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here."""
     now, admitted = time.time(), members(copy)
-    managers = [each for each in admitted if each.is_manager and each.host != host]
+    managers = [member for member in admitted if member.is_manager and member.host != host]
     # A new machine may take the name of a host that still runs.
-    others = [each for each in admitted if each.host != host or not files.is_member]
+    others = [member for member in admitted if member.host != host or not files.is_member]
     signer = None
     if files.is_manager:
         with suppress(*([MachineError] if is_forced else [])):
             signer = renewal.usable_signer(files, now)
-    places = {each.host: _addresses_of(each, copy) - set(own.advertised) for each in others}
-    known = {*joining.manager_addresses(files), *(at for each in managers for at in places[each.host])}
+    addresses_by_host = {member.host: _addresses_of(member, copy) - set(own.advertised) for member in others}
+    known = {
+        *joining.manager_addresses(files),
+        *(at for manager in managers for at in addresses_by_host[manager.host]),
+    }
     terms, is_outdated = await asyncio.gather(
-        _terms(known.union(*places.values()) - set(own.advertised) - all_addresses()),
+        _fetch_terms(known.union(*addresses_by_host.values()) - set(own.advertised) - all_addresses()),
         _is_outdated(files, copy, known),
     )
     term = max(files.recovery().term, copy.recovery.term)
@@ -113,12 +116,12 @@ async def decide(
         # A file that the operator names may be from any store, so it proves nothing about this one.
         _refuse_needless(terms, term, is_outdated=is_outdated and is_own_copy, has_ca=signer is not None)
     before = settings_of(copy).authorities
-    trusted = certificates.each_of(files.authorities.read_text()) if signer else []
+    trusted = certificates.split_bundle(files.authorities.read_text()) if signer else []
     new = signer or certificates.new_authority(now)
-    dead = tuple(each.host for each in managers if places[each.host].isdisjoint(terms))
+    dead = tuple(manager.host for manager in managers if addresses_by_host[manager.host].isdisjoint(terms))
     former = (
         *copy.recovery.former_authorities,
-        *(certificates.fingerprint(each.encode()) for each in before),
+        *(certificates.fingerprint(authority.encode()) for authority in before),
     )
     return Plan(
         host=host,
@@ -133,7 +136,7 @@ async def decide(
             revision=copy.origin.revision,
             digest=copy.digest,
             # A manager with a working store would go on allocating addresses.
-            lost=dead if signer and is_outdated is None else tuple(each.host for each in managers),
+            lost=dead if signer and is_outdated is None else tuple(manager.host for manager in managers),
         ),
         authorities=tuple(dict.fromkeys((new.certificate.decode(), *trusted))),
         key=new.key,
@@ -174,18 +177,18 @@ async def _is_outdated(files: Files, copy: Copy, managers: Iterable[str]) -> boo
         try:
             url = options.store_url(files, [etcd.endpoint(files, manager)])
             async with closed_after(open_store(url)) as store:
-                standing = await standby.compare(store, copy)
+                comparison = await standby.compare(store, copy)
         except StoreDenied:
             return False
         except StoreError:
             return None
-        return standing.lacks_changes or not (standing.is_same or standing.is_successor)
+        return comparison.lacks_changes or not (comparison.is_same or comparison.is_successor)
 
     answers = await asyncio.gather(*map(ask, managers if files.is_member else ()))
-    return min((each for each in answers if each is not None), default=None)
+    return min((answer for answer in answers if answer is not None), default=None)
 
 
-async def _terms(addresses: Iterable[str]) -> dict[str, int]:
+async def _fetch_terms(addresses: Iterable[str]) -> dict[str, int]:
     """Return the term of each manager that runs at these addresses, whichever CA it has."""
     terms, turns = {}, asyncio.Semaphore(_AT_ONCE)
 
@@ -193,7 +196,7 @@ async def _terms(addresses: Iterable[str]) -> dict[str, int]:
         with suppress(join_protocol.NotAdmitted, TimeoutError):
             async with turns, asyncio.timeout(join_protocol.GREETS_WITHIN_S):
                 terms[address] = (
-                    await join_protocol.ask_stranger(address, join_protocol.JOIN_PORT)
+                    await join_protocol.ask_unverified(address, join_protocol.JOIN_PORT)
                 ).recovery.term
 
     await asyncio.gather(*map(ask, addresses))

@@ -48,13 +48,13 @@ async def renew(files: Files, now: float) -> None:
         sign_own(files, now)
     await returning.follow_recovery(files)
     if not _is_usable(files, files.host, now):
-        await _revive(files)
+        await _replace_invalid_certificate(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
-    told = await joining.ask_any(files, question, Admitted)
-    signing = certificates.each_of(told.authorities)[0].encode()
-    is_new = told.authorities != files.authorities.read_text()
+    response = await joining.ask_any(files, question, Admitted)
+    signing = certificates.split_bundle(response.authorities)[0].encode()
+    is_new = response.authorities != files.authorities.read_text()
     if is_new:
-        write(files.authorities, told.authorities.encode())
+        write(files.authorities, response.authorities.encode())
     # A promotion that was interrupted has left the key, but no etcd.
     if files.is_manager and files.etcd_authorities.exists():
         await _renew_manager(files, signing, now, is_new=is_new)
@@ -66,9 +66,9 @@ async def renew(files: Files, now: float) -> None:
         files.host.write(Identity(admitted.certificate.encode(), key))
     # A client that etcd refuses reads its certificate again by itself. That is the case at a boot, when a
     # restart of the agent would fail the containers that Docker is starting.
-    if await reaching.follow(files, told.by_manager) or (is_due and not was_invalid) or is_new:
+    if await reaching.follow(files, response.by_manager) or (is_due and not was_invalid) or is_new:
         services.restart_running(services.AGENT, services.API)
-    await _follow_encryption(files, told.encryption)
+    await _follow_encryption(files, response.encryption)
 
 
 def sign_own(files: Files, now: float) -> None:
@@ -77,12 +77,12 @@ def sign_own(files: Files, now: float) -> None:
     names = {files.host: certificates.HOST + host}
     if files.etcd_authorities.exists():
         names |= {files.administrator: certificates.ADMINISTRATOR, files.server: certificates.MANAGER + host}
-    if not (invalid := [each for each in names if not _is_usable(files, each, now)]):
+    if not (invalid := [name for name in names if not _is_usable(files, name, now)]):
         return
     signer = usable_signer(files, now)
-    own = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)
+    own_addresses = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)
     for pair in invalid:
-        at = starting.manager_addresses(files, own) if pair == files.server else ()
+        at = starting.manager_addresses(files, own_addresses) if pair == files.server else ()
         pair.write(certificates.issue(signer, names[pair], now=now, addresses=at, key=pair.key_or_new()))
     services.restart_running(services.MANAGER)
 
@@ -106,21 +106,23 @@ def usable_signer(files: Files, now: float) -> Identity:
 
 def _is_usable(files: Files, pair: Paths, now: float) -> bool:
     with suppress(ValueError, FileNotFoundError):
-        own, trusted = pair.read(), certificates.each_of(files.authorities.read_text())
+        identity, trusted = pair.read(), certificates.split_bundle(files.authorities.read_text())
         return (
-            certificates.is_valid(own.certificate, now)
-            and certificates.is_key_of(own.key, own.certificate)
-            and any(certificates.is_signed_by(own.certificate, each.encode()) for each in trusted)
+            certificates.is_valid(identity.certificate, now)
+            and certificates.is_key_of(identity.key, identity.certificate)
+            and any(
+                certificates.is_signed_by(identity.certificate, authority.encode()) for authority in trusted
+            )
         )
     return False
 
 
-async def _revive(files: Files) -> None:
+async def _replace_invalid_certificate(files: Files) -> None:
     """Fetch a valid certificate for this member's present key."""
     key = files.host.key_or_new()
     question = AskToRevive(str(options.read(files)["host"]), certificates.request(key).decode())
-    told = await joining.ask_any(files, question, Admitted)
-    files.host.write(Identity(told.certificate.encode(), key))
+    admitted = await joining.ask_any(files, question, Admitted)
+    files.host.write(Identity(admitted.certificate.encode(), key))
 
 
 async def _follow_encryption(files: Files, wanted: str) -> None:
@@ -141,8 +143,10 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
         # etcd reads the certificate and the key separately for each connection. So its key changes only with
         # the CA, when etcd restarts anyway.
         kept = server.key if certificates.is_signed_by(server.certificate, signing) else None
-        own = addresses.of_etcd(files) or Addresses.only(certificates.addresses(server.certificate)[0])
-        starting.issue_for_manager(files, str(options.read(files)["host"]), own, server_key=kept)
+        own_addresses = addresses.of_etcd(files) or Addresses.only(
+            certificates.addresses(server.certificate)[0]
+        )
+        starting.issue_for_manager(files, str(options.read(files)["host"]), own_addresses, server_key=kept)
     trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
     if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):
         await _restart_etcd(files)
@@ -163,7 +167,7 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
     """Fetch the signing CA's key from the manager that has it. After a failure, the next run retries."""
     for manager in options.managers(files):
         try:
-            told = await join_protocol.ask(
+            response = await join_protocol.ask(
                 manager,
                 JOIN_PORT,
                 AskForAuthority(),
@@ -173,8 +177,8 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
             )
         except NotAdmitted:
             continue
-        if certificates.is_key_of(told.key.encode(), signing):
-            write(files.authority.key, told.key.encode(), mode=0o600)
+        if certificates.is_key_of(response.key.encode(), signing):
+            write(files.authority.key, response.key.encode(), mode=0o600)
             return
 
 

@@ -39,10 +39,10 @@ class _Location(NamedTuple):
     announced: str
     copy: str
 
-    def writes(self, found: Mapping[str, Item]) -> list[Write]:
-        if self.port not in found:
-            return [Delete(key) for key in (self.announced, self.copy) if key in found]
-        announced, copy = found.get(self.announced), found.get(self.copy)
+    def writes(self, items: Mapping[str, Item]) -> list[Write]:
+        if self.port not in items:
+            return [Delete(key) for key in (self.announced, self.copy) if key in items]
+        announced, copy = items.get(self.announced), items.get(self.copy)
         if announced is None or len(announced.value) > _LARGEST_BYTES:
             return [] if copy is None else [Delete(self.copy)]
         if announced.value and (copy is None or copy.value != announced.value):
@@ -56,8 +56,8 @@ class _Status(NamedTuple):
     bound: str
     status: str
 
-    def writes(self, found: Mapping[str, Item]) -> list[Write]:
-        return [Delete(self.status)] if self.status in found and self.bound not in found else []
+    def writes(self, items: Mapping[str, Item]) -> list[Write]:
+        return [Delete(self.status)] if self.status in items and self.bound not in items else []
 
 
 _Report = _Location | _Status
@@ -84,13 +84,13 @@ class Reports:
             copies, statuses = await self._store.snapshots([keys.REACH, keys.STATUSES])
             changed = changed.union(copies.items, statuses.items)
         # Network by network: a commit costs every host a message for each network that it touches.
-        reports = sorted({report for key in changed for report in self._concerned(key)})
+        reports = sorted({report for key in changed for report in self._dependent_reports(key)})
         for first in range(0, len(reports), _PER_COMMIT):
-            while not await self._write(reports[first : first + _PER_COMMIT]):
+            while not await self._copy_reports(reports[first : first + _PER_COMMIT]):
                 pass
         self._has_begun = True
 
-    def _concerned(self, key: str) -> Iterator[_Report]:
+    def _dependent_reports(self, key: str) -> Iterator[_Report]:
         """Yield the reports that depend on a key, which are none for a key that no agent would write."""
         if len(key) > _LONGEST_KEY:
             return
@@ -103,28 +103,28 @@ class Reports:
             case ["bound" | "status", host, port]:
                 yield _Status(keys.bound(host, port), keys.status(host, port))
 
-    async def _write(self, reports: Sequence[_Report]) -> bool:
+    async def _copy_reports(self, reports: Sequence[_Report]) -> bool:
         """Read these reports and write one commit; return whether all of them are now up to date."""
-        found = (await self._store.get(list({key for report in reports for key in report}))).items
+        items = (await self._store.get(list({key for report in reports for key in report}))).items
         read: set[str] = set()
         writes: list[Write] = []
         size_bytes = 0
         for report in reports:
             if isinstance(report, _Location):
-                self._index(report, found)
-            if size_bytes <= _LARGEST_BYTES and (due := report.writes(found)):
+                self._index_location(report, items)
+            if size_bytes <= _LARGEST_BYTES and (due := report.writes(items)):
                 read.update(report)
                 writes += due
                 size_bytes += sum(len(each.value) for each in due if isinstance(each, Put))
         if not writes:
             return True
-        unchanged = [KeyAt(key, found[key].revision if key in found else ABSENT) for key in read]
+        unchanged = [KeyAt(key, items[key].revision if key in items else ABSENT) for key in read]
         outcome = await self._store.commit(unchanged, writes)
         return isinstance(outcome, Committed) and size_bytes <= _LARGEST_BYTES
 
-    def _index(self, location: _Location, found: Mapping[str, Item]) -> None:
+    def _index_location(self, location: _Location, items: Mapping[str, Item]) -> None:
         known = self._locations.pop(location.port, set()) - {location}
-        if location.announced in found:
+        if location.announced in items:
             known.add(location)
         if known:
             self._locations[location.port] = known

@@ -56,10 +56,10 @@ async def follow_recovery(files: Files) -> None:
 
 async def _votes_with(files: Files, manager: str) -> bool:
     """Whether this host was promoted in that manager's term, before it learnt of the term."""
-    if (own := local_faults.etcd_address(files.folder)) is None:
+    if (own_address := local_faults.etcd_address(files.folder)) is None:
         return False
     async with etcd.administration(files, etcd.endpoint(files, manager)) as admin:
-        return etcd.endpoint(files, own) in await etcd.voters(admin)
+        return etcd.endpoint(files, own_address) in await etcd.voters(admin)
 
 
 async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say) -> None:
@@ -70,14 +70,14 @@ async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say
     is_trusted = joining.is_of(files, token)
     try:
         trusted = await join_protocol.authority(token)
-        told = await join_protocol.ask(
+        response = await join_protocol.ask(
             token.address, token.port, AskAuthorities(), Authorities, trusted=trusted
         )
     except NoAnswer:
         if is_trusted:
             return  # The managers that this host knows may answer.
         raise
-    _check_lineage(files, token, told)
+    _check_lineage(files, token, response)
     services.stop(services.RENEWAL_RUN)
     networks = _docker_networks(files, copies)
     admitted, key = None, files.host.key_or_new()
@@ -91,16 +91,18 @@ async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say
         host = options.read(files)["host"]
         say(f"ask {token.address} to admit host {host!r} again")
         admitted = await joining.ask_to_join(token, host, key, returns=True)
-    own = local_faults.etcd_address(files.folder)
-    is_voter = own is not None and any(etcd.endpoint(files, own) in each for each in admitted.by_manager)
-    if files.is_manager and not is_voter and (admitted.certificate or told.recovery != files.recovery()):
+    own_address = local_faults.etcd_address(files.folder)
+    is_voter = own_address is not None and any(
+        etcd.endpoint(files, own_address) in endpoints for endpoints in admitted.by_manager
+    )
+    if files.is_manager and not is_voter and (admitted.certificate or response.recovery != files.recovery()):
         say(f"stop this former manager's etcd, whose data stays in {etcd.data(files).parent}")
         managing.step_down(files)
     has_moved = await reaching.follow(files, admitted.by_manager, trusted=admitted.authorities)
     if admitted.certificate:
         files.host.write(Identity(admitted.certificate.encode(), key))
         write(files.authorities, admitted.authorities.encode())
-    files.note_recovery(told.recovery)
+    files.note_recovery(response.recovery)
     files.recovery_plan.unlink(missing_ok=True)
     if has_moved or admitted.certificate:
         services.restart_running(services.API)
@@ -121,24 +123,27 @@ async def _record_again(files: Files, networks: list[DockerNetwork], say: Say) -
     """Write the records that were deleted with this host, because Docker still has these networks."""
     chosen = options.read(files)
     async with closed_after(open_store(chosen["store"])) as store:
-        known = {each.id for each in await docker_networks(store, chosen["host"])}
-        for network in (each for each in networks if each.id not in known):
+        known = {network.id for network in await docker_networks(store, chosen["host"])}
+        for network in (network for network in networks if network.id not in known):
             try:
                 await write_docker(store, network)
             except Stale:
                 say(f"to do: the cluster lacks the network of Docker's {network.id[:12]}: create it again")
 
 
-def _check_lineage(files: Files, token: Token, told: Authorities) -> None:
+def _check_lineage(files: Files, token: Token, response: Authorities) -> None:
     """Raise NotAdmitted unless the manager belongs to this host's cluster, and is not outdated."""
-    own = files.recovery()
-    theirs = {certificates.fingerprint(each.encode()) for each in certificates.each_of(told.certificates)}
+    own_recovery = files.recovery()
+    theirs = {
+        certificates.fingerprint(certificate.encode())
+        for certificate in certificates.split_bundle(response.certificates)
+    }
     # Two hosts that have recovered one cluster at the same time share only a predecessor.
-    if {*theirs, *told.recovery.former_authorities}.isdisjoint(
-        {*joining.trusted_by(files), *own.former_authorities}
+    if {*theirs, *response.recovery.former_authorities}.isdisjoint(
+        {*joining.trusted_by(files), *own_recovery.former_authorities}
     ):
         raise NotAdmitted("this host is a member of another cluster: run 'plait cluster leave' first")
-    if told.recovery.term < own.term:
+    if response.recovery.term < own_recovery.term:
         raise NotAdmitted(
             f"the manager at {token.address} is from before the cluster's recovery: join it to this host's "
             "cluster instead, with 'plait cluster join TOKEN' there"

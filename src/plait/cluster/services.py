@@ -141,7 +141,7 @@ def install(packages: Mapping[str, str]) -> None:
     """Install those of Debian's packages whose program is missing."""
     names = missing(packages)
     if shutil.which("apt-get") is None:
-        raise MachineError(f"{', '.join(packages[each] for each in names)} is missing: install it")
+        raise MachineError(f"{', '.join(packages[package] for package in names)} is missing: install it")
     done = _apt_get("install", "--yes", "--quiet", "--no-install-recommends", "--no-remove", *names)
     if done.returncode:
         reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
@@ -201,5 +201,5 @@ def _systemctl(*arguments: str) -> None:
 
 
 def _is_known(unit: str) -> bool:
-    found = subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False)
-    return found.returncode == 0
+    process = subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False)
+    return process.returncode == 0

@@ -71,12 +71,12 @@ def is_copied(key: str) -> bool:
     return is_portable(key) or key.startswith(MEMBERSHIP)
 
 
-def encode(found: Snapshot, origin: Origin) -> bytes:
+def encode(snapshot: Snapshot, origin: Origin) -> bytes:
     """Return the file for a snapshot of the whole store. Raises StoreError."""
-    identity = identity_in(found)
-    membership = {key: item.value for key, item in found.items.items() if key.startswith(MEMBERSHIP)}
+    identity = identity_in(snapshot)
+    membership = {key: item.value for key, item in snapshot.items.items() if key.startswith(MEMBERSHIP)}
     header = msgspec.json.encode(_Header(origin, membership, dump_file.digest_of(membership)))
-    plain = dump_file.encode(dump_file.Dump(identity.id if identity else None, portable(found)))
+    plain = dump_file.encode(dump_file.Dump(identity.id if identity else None, portable(snapshot)))
     return plain.replace(b"}\n", b"," + header[1:] + b"\n", 1)
 
 
@@ -91,7 +91,7 @@ def read(file: Path) -> Copy:
     raise StoreError(f"{file} is damaged in line 1: name another copy")
 
 
-class Standing(msgspec.Struct, frozen=True):
+class Comparison(msgspec.Struct, frozen=True):
     """A store beside a copy: whether it is the same store, a later recovery, and known to lack changes."""
 
     is_same: bool
@@ -99,19 +99,19 @@ class Standing(msgspec.Struct, frozen=True):
     lacks_changes: bool
 
 
-async def compare(store: Reader, copy: Copy) -> Standing:
+async def compare(store: Reader, copy: Copy) -> Comparison:
     """Compare a store with a copy. Raises StoreError."""
     mark = keys.standby(copy.origin.host)
-    found, marks, recoveries = await store.snapshots([keys.STORE_IDENTITY, mark, keys.RECOVERY])
-    identity = identity_in(found)
+    snapshot, marks, recoveries = await store.snapshots([keys.STORE_IDENTITY, mark, keys.RECOVERY])
+    identity = identity_in(snapshot)
     if (identity.id if identity else None) == copy.store:
         is_unmarked = mark in marks.items and marks.items[mark].revision < copy.origin.mark
-        return Standing(True, False, is_unmarked or found.revision < copy.origin.revision)
+        return Comparison(True, False, is_unmarked or snapshot.revision < copy.origin.revision)
     item = recoveries.items.get(keys.RECOVERY)
     last = Recovery() if item is None else msgspec.json.decode(item.value, type=Recovery)
     is_later = last.source == copy.store and copy.origin.revision > last.revision
     lacks = is_later and copy.origin.host not in last.lost and copy.digest != last.digest
-    return Standing(False, last.term > copy.recovery.term, lacks)
+    return Comparison(False, last.term > copy.recovery.term, lacks)
 
 
 class Copies:

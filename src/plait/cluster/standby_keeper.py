@@ -39,7 +39,7 @@ class Keeper:
             try:
                 await self._protect_former()
                 while True:
-                    revision, records = await self._copy()
+                    revision, records = await self._write_copy()
                     self._on_fault("")
                     retry.succeeded()
                     await asyncio.sleep(max(REST_S, REST_PER_RECORD_S * records))
@@ -57,20 +57,20 @@ class Keeper:
             former = await asyncio.to_thread(standby.read, self._copies.current)
         except (FileNotFoundError, StoreError):
             return
-        standing = await standby.compare(self._store, former)
-        if standing.lacks_changes:
+        comparison = await standby.compare(self._store, former)
+        if comparison.lacks_changes:
             self._copies.keep_as_newer()
-        elif not standing.is_same:
+        elif not comparison.is_same:
             self._copies.set_aside()
 
-    async def _copy(self) -> tuple[Revision, int]:
+    async def _write_copy(self) -> tuple[Revision, int]:
         """Write a copy, and return its revision and the number of records."""
         marked = await self._store.commit([], [Put(keys.standby(self._host), b"")])
         assert isinstance(marked, Committed)
-        found, now = await self._store.snapshot(keys.ROOT), time.time()
-        origin = Origin(self._host, now, found.revision, marked.revision)
-        await to_its_end(lambda: self._copies.write(standby.encode(found, origin), now))
-        return found.revision, len(found.items)
+        snapshot, now = await self._store.snapshot(keys.ROOT), time.time()
+        origin = Origin(self._host, now, snapshot.revision, marked.revision)
+        await to_its_end(lambda: self._copies.write(standby.encode(snapshot, origin), now))
+        return snapshot.revision, len(snapshot.items)
 
     async def _until_changed(self, revision: Revision) -> None:
         with suppress(Compacted):

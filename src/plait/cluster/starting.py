@@ -80,7 +80,7 @@ def install_wireguard() -> Step:
 def has_keys(files: Files, own: Addresses) -> bool:
     """Whether this host has the additional keys and certificates of a manager at these addresses."""
     pairs = (files.authority, files.administrator, files.server)
-    if not all(each.certificate.exists() and each.key.exists() for each in pairs):
+    if not all(pair.certificate.exists() and pair.key.exists() for pair in pairs):
         return False
     named = certificates.addresses(files.server.certificate.read_bytes())
     return named[0] == own.first and set(own.advertised) <= set(named) and names_sources(files)
@@ -89,7 +89,7 @@ def has_keys(files: Files, own: Addresses) -> bool:
 def names_sources(files: Files) -> bool:
     """Whether this manager's certificate names the sources of its connections to the other managers."""
     named = certificates.addresses(files.server.certificate.read_bytes())
-    return set(_sources(joining.manager_addresses(files))) <= set(named)
+    return set(_source_addresses(joining.manager_addresses(files))) <= set(named)
 
 
 def sign_certificates(files: Files, host: str, own: Addresses) -> Step:
@@ -176,21 +176,29 @@ def as_manager() -> Step:
 def manager_addresses(files: Files, own: Addresses) -> list[str]:
     """Return its addresses first, then the likely sources of connections to present and future managers."""
     devices = filter(None, map(device_with_address, own.advertised))
-    beside = [str(ip_interface(each).ip) for device in devices for each in sorted(links.addresses(device))]
+    beside = [
+        str(ip_interface(address).ip) for device in devices for address in sorted(links.addresses(device))
+    ]
     likely = [
-        each for each in (*_sources(ANY_HOST), *beside) if any(_reaches(each, at) for at in own.advertised)
+        address
+        for address in (*_source_addresses(ANY_HOST), *beside)
+        if any(_can_be_source(address, at) for at in own.advertised)
     ]
     return list(
-        dict.fromkeys([*own.advertised, LOOPBACK, *_sources(joining.manager_addresses(files)), *likely])
+        dict.fromkeys(
+            [*own.advertised, LOOPBACK, *_source_addresses(joining.manager_addresses(files)), *likely]
+        )
     )
 
 
-def _sources(managers: Iterable[str]) -> list[str]:
+def _source_addresses(managers: Iterable[str]) -> list[str]:
     """Return this host's addresses in connections to these managers."""
-    return [source for each in managers if (source := source_towards(each)) and "%" not in source]
+    return [source for manager in managers if (source := source_towards(manager)) and "%" not in source]
 
 
-def _reaches(source: str, address: str) -> bool:
+def _can_be_source(source: str, address: str) -> bool:
     """Whether `source` can be the source address of a connection to an address like `address`."""
-    own = ip_address(source.partition("%")[0])
-    return own.version == ip_address(address).version and not (own.is_loopback or own.is_link_local)
+    source_ip = ip_address(source.partition("%")[0])
+    return source_ip.version == ip_address(address).version and not (
+        source_ip.is_loopback or source_ip.is_link_local
+    )

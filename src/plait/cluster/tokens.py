@@ -41,12 +41,12 @@ class Token:
 
 def parse(text: str) -> Token:
     """Parse a token, even if a terminal or an email wrapped it. Raises Invalid, without the secret."""
-    found = _FORM.fullmatch("".join(text.split()).lower())
-    if found is None or not 0 < int(found[4]) < 1 << 16:
+    parts = _FORM.fullmatch("".join(text.split()).lower())
+    if parts is None or not 0 < int(parts[4]) < 1 << 16:
         raise Invalid("this is not a join token: create one with 'plait cluster token' on a manager")
-    written = (found[3].strip("[]") + found[5]).split("_")
-    address, *others = (str(checks.ip(each, "the token's address")) for each in written)
-    return Token(found[1], found[2], address, int(found[4]), tuple(others))
+    written = (parts[3].strip("[]") + parts[5]).split("_")
+    address, *others = (str(checks.ip(address, "the token's address")) for address in written)
+    return Token(parts[1], parts[2], address, int(parts[4]), tuple(others))
 
 
 def digest(secret: str) -> str:

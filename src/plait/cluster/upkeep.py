@@ -28,9 +28,11 @@ async def run(files: Files, store: Store) -> None:
     while True:
         try:
             async with etcd.administration(files, etcd.endpoint(files)) as admin:
-                folder = next(each for each in etcd.data(files).parents if each.exists())
+                folder = next(folder for folder in etcd.data(files).parents if folder.exists())
                 shrunk_bytes = await tidy(admin, shrunk_bytes, free_bytes=shutil.disk_usage(folder).free)
-                await _record(store, keys.etcd_version(options.read(files)["host"]), await admin.version())
+                await _record_version(
+                    store, keys.etcd_version(options.read(files)["host"]), await admin.version()
+                )
         except StoreError as error:  # `plait status` reports an etcd that fails.
             log.debug("etcd can't be maintained now", reason=str(error))
         # The pauses differ, so that managers seldom block their members at the same time.
@@ -58,7 +60,7 @@ def _is_due(database: Database, shrunk_bytes: int) -> bool:
     return size - used > max(used, WASTED_BYTES) or (is_large and size > 1.1 * min(shrunk_bytes, used))
 
 
-async def _record(store: Store, key: str, version: str) -> None:
+async def _record_version(store: Store, key: str, version: str) -> None:
     item = (await store.get([key])).items.get(key)
     if item is None or item.value != version.encode():
         await store.commit([], [Put(key, version.encode())])

@@ -73,9 +73,9 @@ class RemovedHosts:
                     del self._remaining[host, address]
                     continue
                 with suppress(StoreError):  # The verdict shows a store that fails.
-                    await self._report(host, min(remaining).etcd)
+                    await self._report_open_connection(host, min(remaining).etcd)
 
-    async def _report(self, host: str, etcd: str) -> None:
+    async def _report_open_connection(self, host: str, etcd: str) -> None:
         fault = fault_kinds.DELETED_HOST_READS(host=host, unit=self._unit)
         report = ProblemReport(reporter="manager", problems=(fault.of("etcd", etcd),))
         lease = await self._store.grant(REPORT_TTL_S)
@@ -111,10 +111,10 @@ class Users:
     async def update(self, host: str) -> None:
         """Create, change or remove the user of one host. Raises StoreError."""
         async with self._turn:
-            record = await self._record(host)
+            record = await self._read_admission(host)
             while True:
-                await (self._remove(host) if record is None else self._grant(host, record))
-                before, record = record, await self._record(host)
+                await (self._remove_user(host) if record is None else self._grant_roles(host, record))
+                before, record = record, await self._read_admission(host)
                 if record == before:
                     return
 
@@ -129,10 +129,10 @@ class Users:
             await self.update(host)
         self._has_begun = True
 
-    async def _record(self, host: str) -> Item | None:
+    async def _read_admission(self, host: str) -> Item | None:
         return (await self._store.get([keys.admitted(host)])).items.get(keys.admitted(host))
 
-    async def _grant(self, host: str, record: Item) -> None:
+    async def _grant_roles(self, host: str, record: Item) -> None:
         try:
             member = decode(Admission, record.value)
         except Invalid as error:
@@ -144,7 +144,7 @@ class Users:
             await self._admin.set_role(user, roles.own(host))
         await self._admin.set_user(user, wanted)
 
-    async def _remove(self, host: str) -> None:
+    async def _remove_user(self, host: str) -> None:
         # Remove the role first, because after an interruption the host is found by its user.
         await self._admin.delete_role(certificates.HOST + host)
         await self._admin.delete_user(certificates.HOST + host)

@@ -16,7 +16,7 @@ from cryptography import x509
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
 from plait.cluster import etcd, local_faults, managing, options, services
-from plait.cluster.certificates import DAY_S, each_of, is_signed_by
+from plait.cluster.certificates import DAY_S, is_signed_by, split_bundle
 from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor import firewall
@@ -70,7 +70,7 @@ def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
         load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), name, pair.key)
         pem, _ = read_key_pair(name, pair.key)
         found = x509.load_pem_x509_certificate(pem)
-        authorities = each_of(files.authorities.read_text()) if files else []
+        authorities = split_bundle(files.authorities.read_text()) if files else []
     except ssl.SSLError:
         yield error(f"{name} and {pair.key} are no certificate with its key", replace)
         return
