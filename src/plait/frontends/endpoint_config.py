@@ -38,8 +38,8 @@ class InterfaceConfig(msgspec.Struct, frozen=True):
 
 def refuse_small_mtu(view: View, network: Network) -> None:
     """Raises IntentError if a network can't carry IPv6."""
-    if (found := too_small_for_ipv6(network, view.all(LiveHost))) is not None:
-        raise IntentError(*found)
+    if (problem := too_small_for_ipv6(network, view.all(LiveHost))) is not None:
+        raise IntentError(*problem)
 
 
 def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
@@ -50,10 +50,10 @@ def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
     subnets = {subnet.id: subnet for subnet in with_resolvers(lens, network)}
     if any(fixed.subnet not in subnets for fixed in port.addresses):
         return None
-    own = [subnets[id] for id in dict.fromkeys(fixed.subnet for fixed in port.addresses)]
+    own_subnets = [subnets[id] for id in dict.fromkeys(fixed.subnet for fixed in port.addresses)]
     interfaces = tuple(lens.interfaces_on(network.id))
     routes: dict[str, str] = {}
-    for subnet in own:
+    for subnet in own_subnets:
         for route in subnet.routes:
             routes.setdefault(route.destination, route.next_hop)
         if (router := router_of(port, subnet, interfaces)) is not None:
@@ -68,28 +68,30 @@ def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:
             routes=tuple(Route(destination, gateway) for destination, gateway in routes.items()),
             mtu_bytes=lens.mtu_bytes(network),
         ),
-        gateways=tuple(routes[each] for each in _EVERYWHERE.values() if each in routes),
+        gateways=tuple(routes[prefix] for prefix in _EVERYWHERE.values() if prefix in routes),
         dns=Dns(
-            servers=tuple(dict.fromkeys(server for subnet in own for server in subnet.dns))
-            or _on_wire(lens, network, own),
-            domain=next((subnet.domain for subnet in own if subnet.domain is not None), None),
-            search=tuple(dict.fromkeys(domain for subnet in own for domain in subnet.search)),
+            servers=tuple(dict.fromkeys(server for subnet in own_subnets for server in subnet.dns))
+            or _physical_network_resolvers(lens, network, own_subnets),
+            domain=next((subnet.domain for subnet in own_subnets if subnet.domain is not None), None),
+            search=tuple(dict.fromkeys(domain for subnet in own_subnets for domain in subnet.search)),
         ),
         inside=tuple(
-            Route(each.prefix, interface.address)
+            Route(route.prefix, interface.address)
             for interface in interfaces
             if interface.address in routes.values()
-            for each in lens.routes(interface.router)
-            if each.bits and each.prefix != interface.prefix
-            if (":" in each.prefix) == (interface.version == 6)
+            for route in lens.routes(interface.router)
+            if route.bits and route.prefix != interface.prefix
+            if (":" in route.prefix) == (interface.version == 6)
         ),
     )
 
 
-def _on_wire(lens: Lens, network: Network, subnets: list[Subnet]) -> tuple[str, ...]:
+def _physical_network_resolvers(lens: Lens, network: Network, subnets: list[Subnet]) -> tuple[str, ...]:
     """Return the host's resolver for a container on a physical network, whose gateway is not Plait's."""
     services = lens.host_services()
     if network.physical is None or services is None or not services.has_names:
         return ()
-    found = (each.resolver or (each.gateway and any_resolver(version=each.version)) for each in subnets)
-    return tuple(dict.fromkeys(filter(None, found)))
+    resolvers = (
+        subnet.resolver or (subnet.gateway and any_resolver(version=subnet.version)) for subnet in subnets
+    )
+    return tuple(dict.fromkeys(filter(None, resolvers)))

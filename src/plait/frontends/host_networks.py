@@ -51,7 +51,9 @@ class HostNetworks(Part):
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
         self._attachments = attachments
-        self._wanted = {_KEYS + qualified(each): qualified(each) for each in site.config.host_networks}
+        self._wanted = {
+            _KEYS + qualified(network): qualified(network) for network in site.config.host_networks
+        }
         self._ports: dict[str, str] = {}
         self._wake = asyncio.Event()
         if self._wanted:
@@ -61,7 +63,7 @@ class HostNetworks(Part):
         """Run again if a port of the host was removed or lost its MAC, or if the tunnels' MTU changed."""
         ours = {key.id for key in dirty if key.kind == "port"} & set(self._ports.values())
         ports = (self._site.engine.view.get(Port, id) for id in ours)
-        is_gone = any(each is None or not is_host_mac(each.mac) for each in ports)
+        is_gone = any(port is None or not is_host_mac(port.mac) for port in ports)
         if is_gone or any(key.kind in ("room", "routes") for key in dirty):
             self._wake.set()
 
@@ -72,14 +74,14 @@ class HostNetworks(Part):
             # Problems are retried, because no event reports a network that is created later.
             async for _ in Retry(wake=self._wake):
                 self._wake.clear()
-                problems = [*await self._leave(), *await self._join()]
+                problems = [*await self._leave_networks(), *await self._join_networks()]
                 if self._wanted or problems:
                     self._site.engine.components.set(COMPONENT, "; ".join(problems) or "ok")
                 if not problems:
                     break
             await self._wake.wait()
 
-    async def _leave(self) -> list[str]:
+    async def _leave_networks(self) -> list[str]:
         try:
             for key in await self._attachments.keys(_KEYS):
                 if key not in self._wanted:
@@ -89,11 +91,11 @@ class HostNetworks(Part):
             return [f"a network can't be left: {error}"]
         return []
 
-    async def _join(self) -> list[str]:
+    async def _join_networks(self) -> list[str]:
         problems = []
         for key, network in self._wanted.items():
             try:
-                attached = await self._attached(key, network)
+                attached = await self._attach_host(key, network)
             except (*REFUSALS, OSError) as error:
                 problems.append(f"this host is not in {network}: {error}")
             else:
@@ -102,12 +104,12 @@ class HostNetworks(Part):
                     log.info("host is in a network", network=network, addresses=attached.port.ips)
         return problems
 
-    async def _attached(self, key: str, network: str) -> Attached:
+    async def _attach_host(self, key: str, network: str) -> Attached:
         project, _, name = network.partition("/")
         with suppress(Taken):
             await self._site.intent(project).groups.create(GROUP, isolated=True)
         interface = interface_of(network)
-        prefixes = [each.prefix for each in await self._site.intent(project).subnets.list(name)]
+        prefixes = [subnet.prefix for subnet in await self._site.intent(project).subnets.list(name)]
         _refuse_overlaps(prefixes, interface)
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
         port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
@@ -141,7 +143,7 @@ def interface_of(network: str) -> str:
 def _refuse_overlaps(prefixes: Iterable[str], interface: str) -> None:
     """Raises LinkUnusable where the host would lose what it reaches by another interface."""
     # The host uplink gives up a subnet that another device reaches.
-    others = [each for each in links.reached() if each.device not in (interface, DEVICE)]
+    others = [route for route in links.reached() if route.device not in (interface, DEVICE)]
     for own, other in product(map(ip_network, prefixes), others):
         prefix = ip_network(other.prefix)
         if own.version == prefix.version and own.overlaps(prefix):

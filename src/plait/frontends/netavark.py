@@ -186,18 +186,22 @@ def spec_of(container: PodmanContainer, namespace: str) -> AttachmentSpec:
 
 def numbers_of(container: PodmanContainer) -> list[PortNumber]:
     """Return all ports of the host to publish for a container. Raises Invalid."""
-    return [number for mapping in container.port_mappings or () for number in _numbers(mapping)]
+    return [number for mapping in container.port_mappings or () for number in _parse_mapping(mapping)]
 
 
-def _numbers(mapping: PortMapping) -> list[PortNumber]:
+def _parse_mapping(mapping: PortMapping) -> list[PortNumber]:
     if mapping.protocol not in ("tcp", "udp"):
         raise Invalid(f"port {mapping.host_port} is of {mapping.protocol}: use tcp or udp")
     protocol, listen = Protocol(mapping.protocol), listen_addresses([mapping.host_ip])
     return [
         PortNumber(
-            mapping.host_port + each, mapping.container_port + each, protocol, listen=listen, is_bound=True
+            mapping.host_port + offset,
+            mapping.container_port + offset,
+            protocol,
+            listen=listen,
+            is_bound=True,
         )
-        for each in range(mapping.range)
+        for offset in range(mapping.range)
     ]
 
 
@@ -223,35 +227,35 @@ class Netavark(Part):
     async def answer(self, asked: dict[str, Any]) -> tuple[int, Document | None]:
         call = read_call("netavark", asked, NetavarkCall)
         try:
-            return 0, await self._carry_out(call)
+            return 0, await self._run_command(call)
         except (*REFUSALS, OSError) as error:
             return 1, {"error": str(error)}
 
-    async def _carry_out(self, call: NetavarkCall) -> Document | None:
+    async def _run_command(self, call: NetavarkCall) -> Document | None:
         match call.arguments:
             case ("create",):
-                return await self._create(_read(call.config, dict[str, Any]))
+                return await self._create_network(_decode_input(call.config, dict[str, Any]))
             case ("setup", namespace):
-                container = _read(call.config, PodmanContainer)
+                container = _decode_input(call.config, PodmanContainer)
                 return await self._set_up(container, namespace)
             case ("teardown", _):
-                await self._attachments.detach(_read(call.config, PodmanContainer).key)
+                await self._attachments.detach(_decode_input(call.config, PodmanContainer).key)
                 return None
             case ("info",):
                 return {"version": plait.__version__, "api_version": API_VERSION}
             case _:
                 raise Invalid(f"{' '.join(call.arguments)!r} is not known: is this version of podman newer?")
 
-    async def _create(self, asked: Document) -> Document:
+    async def _create_network(self, asked: Document) -> Document:
         """The network as podman is to keep it, which stands for one of Plait's from now on."""
         network = msgspec.convert(asked, PodmanNetwork)
         refuse_unfit(network)
         requested = network.requested
         subnets = [
-            SubnetRequest(str(checks.prefix(each.subnet)), each.gateway or "")
-            for each in network.subnets or ()
+            SubnetRequest(str(checks.prefix(subnet.subnet)), subnet.gateway or "")
+            for subnet in network.subnets or ()
         ]
-        has = {checks.prefix(each.prefix).version for each in subnets}
+        has = {checks.prefix(subnet.prefix).version for subnet in subnets}
         for version in (4, 6) if network.ipv6_enabled else (4,):
             if version not in has and (version == 6 or not has):
                 prefix = await propose_prefix(
@@ -261,7 +265,7 @@ class Netavark(Part):
 
         async def keep(provided: ProvisionedNetwork) -> None:
             """podman keeps it, if its containers can start."""
-            if any(each.version == 6 for each in provided.subnets):
+            if any(subnet.version == 6 for subnet in provided.subnets):
                 refuse_small_mtu(self._site.engine.view, provided.network)
 
         intent = self._site.intent(requested.project)
@@ -292,8 +296,8 @@ class Netavark(Part):
         )
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns
-        gateways = {":" in each: each for each in attached.config.gateways}
-        subnets = [{"ipnet": each, "gateway": gateways.get(":" in each)} for each in end.addresses]
+        gateways = {":" in gateway: gateway for gateway in attached.config.gateways}
+        subnets = [{"ipnet": address, "gateway": gateways.get(":" in address)} for address in end.addresses]
         interface = {"mac_address": end.mac, "subnets": subnets}
         return {
             "interfaces": {container.network_options.interface_name: interface},
@@ -322,7 +326,7 @@ class Netavark(Part):
         return msgspec.structs.replace(wanted, published=tuple(numbers), external=outside)
 
 
-def _read(text: str, kind: type[R]) -> R:
+def _decode_input(text: str, kind: type[R]) -> R:
     """Raises Invalid."""
     try:
         return msgspec.json.decode(text, type=kind)

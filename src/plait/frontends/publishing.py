@@ -56,18 +56,18 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
     made = await published.publish_all(wanted, network=external, port=port.id, host=site.config.host)
     try:
         if uplink is not None:
-            await uplink.in_force([each.id for each in made])
+            await uplink.in_force([publication.id for publication in made])
         if not site.own.has_gossip:
             await site.own.stored()
     except BaseException:
-        await asyncio.shield(published.unpublish_all([each.id for each in made]))
+        await asyncio.shield(published.unpublish_all([publication.id for publication in made]))
         raise
 
 
 async def published_beside(site: Site, namespace: str, port: str = "") -> Publication | None:
     """Return a container's published port that uses a network other than that of `port`."""
     beside = site.engine.view.members("ports of namespace", namespace)
-    for other in [each for id, each in beside.items() if isinstance(each, Port) and id != port]:
+    for other in [member for id, member in beside.items() if isinstance(member, Port) and id != port]:
         for publication in (
             await uses_of(site.nearest(other.project, other.network).store, other.id)
         ).publications:
@@ -81,7 +81,7 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
     It is `external` (an id) or the external network of a router of the network (an id). Raises IntentError if
     there is none.
     """
-    id = external or await _led_out_to(site, project, network)
+    id = external or await _egress_network(site, project, network)
     return (await network_names(site.nearest(project, network).store, [id], project=project))[id]
 
 
@@ -94,7 +94,7 @@ async def leads_out(site: Site, project: str, network: str, external: str | None
         return True
     with suppress(NotFound):
         view = await load(site.nearest(project, network).store, project, network)
-        return view.network.physical is not None and any(each.gateway for each in view.subnets)
+        return view.network.physical is not None and any(subnet.gateway for subnet in view.subnets)
     return False
 
 
@@ -108,20 +108,21 @@ async def is_routed_out(site: Site, project: str, network: str, external: str | 
 
 async def external_of(site: Site, project: str, network: str) -> str | None:
     """Return the id of the external network to which a router gives a network (an id) egress."""
-    gateways = (each.gateway for each in await routers_on(site.nearest(project, network).store, network))
-    return next((each.network for each in gateways if each is not None), None)
+    gateways = (router.gateway for router in await routers_on(site.nearest(project, network).store, network))
+    return next((gateway.network for gateway in gateways if gateway is not None), None)
 
 
-async def _led_out_to(site: Site, project: str, network: str) -> str:
+async def _egress_network(site: Site, project: str, network: str) -> str:
     if (external := await external_of(site, project, network)) is not None:
         return external
-    of = await site.nearest(project, network).networks.get(network)
-    if of.is_internal:
+    stored = await site.nearest(project, network).networks.get(network)
+    if stored.is_internal:
         raise IntentError(
-            f"no port can be published, because network {of.name!r} is internal",
+            f"no port can be published, because network {stored.name!r} is internal",
             "create the network without --internal",
         )
     raise IntentError(
-        f"no port can be published, because no router gives network {of.name!r} egress",
-        f"run 'plait host-uplink enable {of.name}', or create the network with '-o plait.external=NETWORK'",
+        f"no port can be published, because no router gives network {stored.name!r} egress",
+        f"run 'plait host-uplink enable {stored.name}', or create the network with "
+        "'-o plait.external=NETWORK'",
     )

@@ -57,7 +57,7 @@ class Cni(Part):
         try:
             request = read(call.environment, call.config)
             version = request.config.cni_version
-            return 0, await self._carry_out(request)
+            return 0, await self._run_command(request)
         except CniError as error:
             return 1, failed(error, version)
         except (StoreError, NotUp, Stale) as error:
@@ -65,7 +65,7 @@ class Cni(Part):
         except REFUSALS as error:
             return 1, failed(CniError(ErrorCode.REFUSED, str(error)), version)
 
-    async def _carry_out(self, request: CniRequest) -> Document | None:
+    async def _run_command(self, request: CniRequest) -> Document | None:
         match request.command:
             case "ADD":
                 wanted = await self._with_external(spec_of(request))
@@ -79,7 +79,7 @@ class Cni(Part):
             case "DEL":
                 await self._attachments.detach(request.key)
             case "CHECK":
-                await self._check(request)
+                await self._check_attachment(request)
             case "GC":
                 if (valid := request.valid_keys) is not None:
                     known = await self._attachments.keys(prefix(request.config))
@@ -114,22 +114,22 @@ class Cni(Part):
             reason = f"the agent is starting, and waits for {', '.join(sorted(awaited))}"
             raise CniError(ErrorCode.NOT_AVAILABLE, reason)
         try:
-            own = self._site.own
-            is_local = own.replica.outage and not config.kubernetes
-            intent = own.intent(config.project) if is_local else self._site.intent(config.project)
+            own_ports = self._site.own
+            is_local = own_ports.replica.outage and not config.kubernetes
+            intent = own_ports.intent(config.project) if is_local else self._site.intent(config.project)
             await intent.networks.get(config.network or config.name)
             for group in config.groups:
                 await intent.groups.get(group)
         except (IntentError, StoreError) as error:
             raise CniError(ErrorCode.NOT_AVAILABLE, str(error)) from None
 
-    async def _check(self, request: CniRequest) -> None:
+    async def _check_attachment(self, request: CniRequest) -> None:
         """Raises CniError if the container lacks something that its ADD gave it."""
         attached = await self._attachments.get(request.key)
         if attached is None:
             raise CniError(ErrorCode.UNKNOWN_CONTAINER, f"{request.key} is not plugged in: add it again")
         has = links.addresses(request.interface, namespace=request.namespace)
-        if missing := [each for each in attached.config.end.addresses if each not in has]:
+        if missing := [address for address in attached.config.end.addresses if address not in has]:
             reason = f"interface {request.interface!r} in {request.namespace} has lost {missing[0]}"
             raise CniError(ErrorCode.NOT_AS_IT_WAS, f"{reason}: add the container again")
 
@@ -146,13 +146,13 @@ def added(request: CniRequest, attached: Attached) -> Document:
     if version == VERSIONS[-1] and end.mtu_bytes is not None:
         inside["mtu"] = end.mtu_bytes
     ips = [
-        {"address": address, "interface": len(interfaces) + 1, **_of_family(address, gateways)}
+        {"address": address, "interface": len(interfaces) + 1, **_gateway_field(address, gateways)}
         for address in end.addresses
     ]
     if version.startswith("0."):
         ips = [{"version": "6" if ":" in ip["address"] else "4", **ip} for ip in ips]
-    dns, own = before.get("dns") or {}, attached.config.dns
-    ours = {"nameservers": list(own.servers), "domain": own.domain, "search": list(own.search)}
+    dns, own_dns = before.get("dns") or {}, attached.config.dns
+    ours = {"nameservers": list(own_dns.servers), "domain": own_dns.domain, "search": list(own_dns.search)}
     return {
         "cniVersion": version,
         "interfaces": [*interfaces, {"name": attached.device}, inside],
@@ -165,8 +165,8 @@ def added(request: CniRequest, attached: Attached) -> Document:
     }
 
 
-def _of_family(address: str, gateways: Iterable[str]) -> Document:
-    return next(({"gateway": each} for each in gateways if (":" in each) == (":" in address)), {})
+def _gateway_field(address: str, gateways: Iterable[str]) -> Document:
+    return next(({"gateway": gateway} for gateway in gateways if (":" in gateway) == (":" in address)), {})
 
 
 def failed(error: CniError, version: str) -> Document:

@@ -148,9 +148,13 @@ class CniRequest(msgspec.Struct, frozen=True):
 
         libcni calls the list `cni.dev/valid-attachments`, the specification's text `cni.dev/attachments`.
         """
-        lists = [each for each in (self.config.valid, self.config.valid_by_text) if each is not None]
-        own = prefix(self.config)
-        keys = frozenset(f"{own}{each.container_id}/{each.ifname}" for valid in lists for each in valid)
+        lists = [listed for listed in (self.config.valid, self.config.valid_by_text) if listed is not None]
+        key_prefix = prefix(self.config)
+        keys = frozenset(
+            f"{key_prefix}{attachment.container_id}/{attachment.ifname}"
+            for valid in lists
+            for attachment in valid
+        )
         return keys if lists else None
 
 
@@ -164,7 +168,7 @@ def read(environment: Mapping[str, str], text: str) -> CniRequest:
     command = environment.get("CNI_COMMAND", "")
     if command == "VERSION" and not text.strip():
         return CniRequest("VERSION", NetworkConfig(cni_version=VERSIONS[-1]))
-    config = _config(text, command)
+    config = _parse_config(text, command)
     match command:
         case "VERSION":
             return CniRequest(command, config)
@@ -182,14 +186,14 @@ def read(environment: Mapping[str, str], text: str) -> CniRequest:
     container, interface = environment.get("CNI_CONTAINERID", ""), environment.get("CNI_IFNAME", "")
     namespace = environment.get("CNI_NETNS", "")
     if not _ID.match(container):
-        raise _missing("CNI_CONTAINERID", container, "the container's id")
+        raise _wrong_variable("CNI_CONTAINERID", container, "the container's id")
     try:
         checks.device(interface)
     except Invalid:
-        raise _missing("CNI_IFNAME", interface, "an interface's name") from None
+        raise _wrong_variable("CNI_IFNAME", interface, "an interface's name") from None
     if not namespace and command != "DEL":
-        raise _missing("CNI_NETNS", namespace, "the path of a network namespace")
-    args = _args(environment.get("CNI_ARGS", "")) if command == "ADD" else {}
+        raise _wrong_variable("CNI_NETNS", namespace, "the path of a network namespace")
+    args = _parse_args(environment.get("CNI_ARGS", "")) if command == "ADD" else {}
     return CniRequest(command, config, container, interface, namespace, args)
 
 
@@ -213,17 +217,19 @@ def spec_of(request: CniRequest) -> AttachmentSpec:
         qos=runtime.bandwidth.qos,
     )
     return AttachmentSpec(
-        port=_of_pod(request, port) if config.kubernetes else port,
+        port=_pod_port(request, port) if config.kubernetes else port,
         project=config.project,
         link=Veth(interface=request.interface, namespace=request.namespace),
-        published=tuple(_published(each, is_bound=request.is_podmans) for each in runtime.port_mappings),
+        published=tuple(
+            _parse_mapping(mapping, is_bound=request.is_podmans) for mapping in runtime.port_mappings
+        ),
         external=config.external,
     )
 
 
-def _of_pod(request: CniRequest, port: PortSpec) -> PortSpec:
+def _pod_port(request: CniRequest, port: PortSpec) -> PortSpec:
     """Return a pod's port, which is disabled. It has no alias, because Kubernetes has its own DNS."""
-    namespace, name, uid = (request.args.get(f"K8S_POD_{each}") for each in ("NAMESPACE", "NAME", "UID"))
+    namespace, name, uid = (request.args.get(f"K8S_POD_{field}") for field in ("NAMESPACE", "NAME", "UID"))
     if not (namespace and name and uid):
         raise CniError(
             ErrorCode.WRONG_ENVIRONMENT,
@@ -240,7 +246,7 @@ def _of_pod(request: CniRequest, port: PortSpec) -> PortSpec:
     )
 
 
-def _config(text: str, command: str) -> NetworkConfig:
+def _parse_config(text: str, command: str) -> NetworkConfig:
     """Raises CniError.
 
     A runtime repeats a DEL until it succeeds, also one for a container whose ADD was refused because of this
@@ -252,12 +258,12 @@ def _config(text: str, command: str) -> NetworkConfig:
             config = {key: config[key] for key in ("name", "cniVersion") if key in config}
         if command in ("ADD", "STATUS") and isinstance(config, dict):
             _refuse_unknown(config)
-        found = msgspec.convert(_spelled(config), NetworkConfig)
+        parsed = msgspec.convert(_normalise_keys(config), NetworkConfig)
     except msgspec.ValidationError as error:
         raise CniError(ErrorCode.WRONG_CONFIG, f"the network configuration is wrong: {error}") from None
     except msgspec.DecodeError as error:
         raise CniError(ErrorCode.NOT_READABLE, f"the network configuration is no JSON: {error}") from None
-    return found
+    return parsed
 
 
 def _refuse_unknown(config: Mapping[str, Any]) -> None:
@@ -270,21 +276,23 @@ def _refuse_unknown(config: Mapping[str, Any]) -> None:
             )
 
 
-def _spelled(config: Any) -> Any:
+def _normalise_keys(config: Any) -> Any:
     """With keys of bandwidth and port mappings as specified: containerd writes `HostPort`, which Go takes."""
     match config:
         case {"runtimeConfig": dict() as runtime}:
-            of_go = {key: _small(runtime[key]) for key in ("bandwidth", "portMappings") if key in runtime}
+            of_go = {
+                key: _lower_initials(runtime[key]) for key in ("bandwidth", "portMappings") if key in runtime
+            }
             return config | {"runtimeConfig": runtime | of_go}
     return config
 
 
-def _small(value: Any) -> Any:
+def _lower_initials(value: Any) -> Any:
     match value:
         case dict():
-            return {key[:1].lower() + key[1:]: each for key, each in value.items()}
+            return {key[:1].lower() + key[1:]: item for key, item in value.items()}
         case list():
-            return [_small(each) for each in value]
+            return [_lower_initials(item) for item in value]
     return value
 
 
@@ -305,24 +313,26 @@ def _check_version(command: str, config: NetworkConfig) -> None:
         )
 
 
-def _missing(variable: str, value: str, wanted: str) -> CniError:
+def _wrong_variable(variable: str, value: str, wanted: str) -> CniError:
     return CniError(ErrorCode.WRONG_ENVIRONMENT, f"{variable}={value!r} is wrong: it takes {wanted}")
 
 
-def _args(text: str) -> dict[str, str]:
+def _parse_args(text: str) -> dict[str, str]:
     """Parse `KEY=value;...`. Keys of Kubernetes and podman, which describe the container, begin with
     `K8S_`."""
     pairs = [pair.partition("=") for pair in text.split(";") if pair]
     if any(not equals for _, equals, _ in pairs):
-        raise _missing("CNI_ARGS", text, "pairs like IP=10.0.0.5;MAC=02:00:00:00:00:05")
+        raise _wrong_variable("CNI_ARGS", text, "pairs like IP=10.0.0.5;MAC=02:00:00:00:00:05")
     args = {key: value for key, _, value in pairs}
     unknown = [key for key in args if key not in ("IP", "MAC", "IgnoreUnknown") and key[:4] != "K8S_"]
     if unknown and args.get("IgnoreUnknown", "0").lower() not in ("1", "true"):
-        raise _missing("CNI_ARGS", text, f"IP and MAC, not {unknown[0]}, unless IgnoreUnknown=1 stands there")
+        raise _wrong_variable(
+            "CNI_ARGS", text, f"IP and MAC, not {unknown[0]}, unless IgnoreUnknown=1 stands there"
+        )
     return args
 
 
-def _published(wanted: PortMapping, *, is_bound: bool) -> PortNumber:
+def _parse_mapping(wanted: PortMapping, *, is_bound: bool) -> PortNumber:
     if wanted.protocol.lower() not in ("tcp", "udp"):
         raise CniError(
             ErrorCode.WRONG_CONFIG, f"port {wanted.host_port} is of {wanted.protocol}: use tcp or udp"

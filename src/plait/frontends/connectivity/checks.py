@@ -65,14 +65,14 @@ class ConnectivityChecks:
         """Make all checks, and return their results."""
         async with asyncio.TaskGroup() as tasks:
             for host in self.request.ready:
-                tasks.create_task(self._routed(host))
+                tasks.create_task(self._check_routing(host))
                 if host != self.host:
-                    tasks.create_task(self._switched(host))
-            for alone in (self._dhcp, self._names, self._outside):
+                    tasks.create_task(self._check_switching(host))
+            for alone in (self._check_dhcp, self._check_dns, self._check_external):
                 tasks.create_task(alone())
         return self._results
 
-    async def _switched(self, to: str) -> None:
+    async def _check_switching(self, to: str) -> None:
         number = self.request.number(to)
         there = (self.namespace, CLIENT.address(number, self.version), ALLOWED_PORT, number)
         if not await self._check(Check.NETWORK, to, partial(exchanges.stream, *there, _SMALL_BYTES)):
@@ -80,16 +80,16 @@ class ConnectivityChecks:
             return
         send, mtu_bytes = partial(exchanges.datagram, *there), self.client.config.end.mtu_bytes or 0
         if await _problem_of(partial(send, mtu_bytes)):
-            passing = await _largest(send, below=mtu_bytes)
+            passing = await _largest_packet_bytes(send, below=mtu_bytes)
             problem = f"packets of {mtu_bytes} bytes do not arrive"
             self._results.append(Result(Check.LARGE, self.version, to, Outcome.FAILED, problem, passing))
         else:
             problem = await _problem_of(partial(exchanges.stream, *there, STREAM_BYTES))
-            self._note(
+            self._add_result(
                 Check.LARGE, to, problem and f"single packets arrive, a TCP stream does not ({problem})"
             )
 
-    async def _routed(self, to: str) -> None:
+    async def _check_routing(self, to: str) -> None:
         number, has_service = self.request.number(to), to == next_host(self.host, self.request.ready)
         server = SERVER.address(number, self.version)
         if not await self._check(Check.ROUTER, to, self._stream(server, ALLOWED_PORT, to)):
@@ -98,18 +98,18 @@ class ConnectivityChecks:
                 self._skip(Check.SERVICE, to)
             return
         is_denied = await _problem_of(self._stream(server, DENIED_PORT, to), (_DENIED_S,))
-        self._note(Check.GROUPS, to, "" if is_denied else "a connection passed that no rule allows")
+        self._add_result(Check.GROUPS, to, "" if is_denied else "a connection passed that no rule allows")
         if has_service:
             service = SERVICE.address(number, self.version)
             await self._check(Check.SERVICE, to, self._stream(service, SERVICE_PORT, to))
 
-    async def _dhcp(self) -> None:
+    async def _check_dhcp(self) -> None:
         address = CLIENT.address(self.request.number(self.host), self.version)
         await self._check(
             Check.DHCP, self.host, partial(exchanges.lease, self.namespace, self.client.port.mac, address)
         )
 
-    async def _names(self) -> None:
+    async def _check_dns(self) -> None:
         if not self.has_names:
             self._skip(Check.NAMES, self.host, "the option dns or host_services is off")
             return
@@ -117,10 +117,10 @@ class ConnectivityChecks:
         question = CLIENT.gateway(self.version), SERVER.name(number), SERVER.address(number, self.version)
         await self._check(Check.NAMES, self.host, partial(exchanges.resolve, self.namespace, *question))
 
-    async def _outside(self) -> None:
+    async def _check_external(self) -> None:
         if self.ways is None:
             return
-        if excuse := self._no_way_out(self.ways):
+        if excuse := self._why_no_egress(self.ways):
             self._skip(Check.OUT, self.host, excuse)
             self._skip(Check.IN, self.host, excuse)
             return
@@ -133,11 +133,11 @@ class ConnectivityChecks:
                 continue
             if leads_out:
                 problem = await _problem_of(self._stream(address, port, to))
-                self._note(Check.IN, to, problem and f"{problem} at {address}")
+                self._add_result(Check.IN, to, problem and f"{problem} at {address}")
             else:
                 self._skip(Check.IN, to)
 
-    def _no_way_out(self, ways: ExternalAccess) -> str:
+    def _why_no_egress(self, ways: ExternalAccess) -> str:
         """Return why this client has nothing to reach outside; "" if it has."""
         if not (self.has_uplink or ways.gateway.hosts):
             return "no uplink to the external network"
@@ -150,10 +150,10 @@ class ConnectivityChecks:
 
     async def _check(self, check: Check, to: str, exchange: Exchange) -> bool:
         problem = await _problem_of(exchange)
-        self._note(check, to, problem)
+        self._add_result(check, to, problem)
         return not problem
 
-    def _note(self, check: Check, to: str, problem: str) -> None:
+    def _add_result(self, check: Check, to: str, problem: str) -> None:
         self._results.append(
             Result(check, self.version, to, Outcome.FAILED if problem else Outcome.PASSED, problem)
         )
@@ -181,7 +181,7 @@ async def _problem_of(exchange: Exchange, attempts_s: Sequence[float] = ATTEMPTS
     return problem
 
 
-async def _largest(send: Callable[[int], Awaitable[None]], *, below: int) -> int:
+async def _largest_packet_bytes(send: Callable[[int], Awaitable[None]], *, below: int) -> int:
     """Return the size of the largest packet that arrives, by bisection."""
     passing = _SMALL_BYTES
     for attempts in range(1, _SEARCHES + 1):

@@ -83,7 +83,7 @@ async def datagram(
         else:
             client.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PMTUDISC_PROBE)
         client.connect((address, port))
-        await _ask(client, payload, lambda answer: answer == RECEIPT.pack(number, len(payload)))
+        await _exchange(client, payload, lambda answer: answer == RECEIPT.pack(number, len(payload)))
 
 
 async def ping(namespace: PrivateNamespace, address: str) -> None:
@@ -95,25 +95,29 @@ async def ping(namespace: PrivateNamespace, address: str) -> None:
     protocol = socket.IPPROTO_ICMPV6 if is_v6 else socket.IPPROTO_ICMP
     with await namespace.socket(_family(address), socket.SOCK_RAW, protocol) as client:
         client.connect((address, 0))
-        await _ask(client, request, lambda answer: answer.endswith(rest) and answer[-len(request)] == reply)
+        await _exchange(
+            client, request, lambda answer: answer.endswith(rest) and answer[-len(request)] == reply
+        )
 
 
 async def resolve(namespace: PrivateNamespace, resolver: str, name: str, address: str) -> None:
     """Ask the resolver for a name that has `address`."""
     id, kind = secrets.token_bytes(2), dns.Type.AAAA if ":" in address else dns.Type.A
     counts = (dns.RD, 1, 0, 0, 0)
-    query = id + _words(*counts) + dns.encode_labels(dns.labels_of(name) or ()) + _words(kind, dns.IN)
+    query = (
+        id + _pack_uint16(*counts) + dns.encode_labels(dns.labels_of(name) or ()) + _pack_uint16(kind, dns.IN)
+    )
     with await namespace.socket(_family(resolver), socket.SOCK_DGRAM) as client:
         client.connect((resolver, dns.PORT))
-        answer = await _ask(client, query, lambda answer: answer.startswith(id))
+        answer = await _exchange(client, query, lambda answer: answer.startswith(id))
     if packed(address) not in answer[len(query) :]:
         raise WrongAnswer("the resolver does not know the name")
 
 
 async def lease(namespace: PrivateNamespace, mac: str, address: str) -> None:
     """Ask DHCP or DHCPv6 for an offer, which has to be `address`."""
-    own, is_v6 = bytes.fromhex(mac.replace(":", "")), ":" in address
-    question = _solicit(own) if is_v6 else _discover(own)
+    own_mac, is_v6 = bytes.fromhex(mac.replace(":", "")), ":" in address
+    question = _solicit(own_mac) if is_v6 else _discover(own_mac)
 
     def is_offer(frame: bytes) -> bool:
         with suppress(MalformedMessage):
@@ -122,7 +126,7 @@ async def lease(namespace: PrivateNamespace, mac: str, address: str) -> None:
 
     with await namespace.socket(socket.AF_PACKET, socket.SOCK_RAW) as client:
         client.bind((INTERFACE, ETH_IPV6 if is_v6 else ETH_IPV4))
-        offer = decode_datagram(await _ask(client, encode_datagram(question), is_offer))
+        offer = decode_datagram(await _exchange(client, encode_datagram(question), is_offer))
     if packed(address) not in offer.payload:
         raise WrongAnswer(f"the offer is not for {address}")
 
@@ -146,7 +150,7 @@ def _solicit(mac: bytes) -> Datagram:
     )
 
 
-async def _ask(client: socket.socket, question: bytes, is_answer: Callable[[bytes], bool]) -> bytes:
+async def _exchange(client: socket.socket, question: bytes, is_answer: Callable[[bytes], bool]) -> bytes:
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(client, question)
     while True:
@@ -162,8 +166,8 @@ def _limit_retransmission(tcp: socket.socket) -> None:
     tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_CONNECTION_S * 1000))
 
 
-def _words(*numbers: int) -> bytes:
-    return b"".join(each.to_bytes(2, "big") for each in numbers)
+def _pack_uint16(*numbers: int) -> bytes:
+    return b"".join(number.to_bytes(2, "big") for number in numbers)
 
 
 def _family(address: str) -> int:

@@ -81,20 +81,20 @@ class ConnectivityTester(Part):
         """Run for ever."""
         await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._follow())
+            tasks.create_task(self._follow_requests())
             tasks.create_task(self._remove_leftovers())
             while True:
                 async with self._has_changed:
                     request = await self._has_changed.wait_for(lambda: self._request)
                 assert request is not None
                 part = tasks.create_task(self._take_part(request))
-                await self._ended(request)
+                await self._wait_until_ended(request)
                 part.cancel()
                 await asyncio.wait([part])
 
     # -- requests
 
-    async def _follow(self) -> None:
+    async def _follow_requests(self) -> None:
         records: dict[str, bytes | None] = {}
         async with aclosing(follow(self._site.store, keys.TESTS)) as events:
             async for event in events:
@@ -106,10 +106,10 @@ class ConnectivityTester(Part):
                     self._may_have_leftovers.set()
                 records = {key: value for key, value in records.items() if value is not None}
                 async with self._has_changed:
-                    self._request = None if isinstance(event, Unavailable) else self._chosen(records)
+                    self._request = None if isinstance(event, Unavailable) else self._choose_request(records)
                     self._has_changed.notify_all()
 
-    def _chosen(self, records: Mapping[str, bytes | None]) -> Request | None:
+    def _choose_request(self, records: Mapping[str, bytes | None]) -> Request | None:
         for key, value in sorted(records.items()):
             try:
                 request = decode(Request, value or b"")
@@ -120,11 +120,11 @@ class ConnectivityTester(Part):
                 return request
         return None
 
-    async def _ended(self, request: Request) -> None:
+    async def _wait_until_ended(self, request: Request) -> None:
         async with self._has_changed:
             await self._has_changed.wait_for(lambda: self._request is None or self._request.id != request.id)
 
-    async def _probing(self, plugged: Request) -> Request:
+    async def _wait_for_probing(self, plugged: Request) -> Request:
         """Return the request once it asks this host to probe."""
         async with self._has_changed:
             while True:
@@ -157,18 +157,18 @@ class ConnectivityTester(Part):
         async with AsyncExitStack() as stack:
             listening: list[socket.socket] = []
             for role in (SERVER, CLIENT):
-                namespace, attached = await stack.enter_async_context(self._endpoint(request, role))
+                namespace, attached = await stack.enter_async_context(self._plugged_endpoint(request, role))
                 for kind, port in _LISTENERS:
                     listening.append(stack.enter_context(await exchanges.listen(namespace, kind, port)))
             async with asyncio.TaskGroup() as servers:
                 for listener in listening:
                     servers.create_task(exchanges.serve(listener, number))
                 await self._report(request, lease, Report(stage=Stage.PLUG))
-                results = await self._probe(await self._probing(request), namespace, attached)
+                results = await self._probe(await self._wait_for_probing(request), namespace, attached)
                 await self._report(request, lease, Report(stage=Stage.PROBE, results=results))
 
     @asynccontextmanager
-    async def _endpoint(
+    async def _plugged_endpoint(
         self, request: Request, role: Role
     ) -> AsyncIterator[tuple[PrivateNamespace, Attached]]:
         number, key = request.number(self._host), f"connectivity/{request.id}/{role.kind}"
@@ -193,8 +193,10 @@ class ConnectivityTester(Part):
     ) -> tuple[Result, ...]:
         config = self._site.config
         ways = await read_ways(Intent(self._site.store, project=project_of(request.id)), request)
-        uplinks = {each.physical for each in config.bridge_mappings}
-        has_uplink = ways is not None and any(physical_of(each) in uplinks for each in ways.external.segments)
+        uplinks = {mapping.physical for mapping in config.bridge_mappings}
+        has_uplink = ways is not None and any(
+            physical_of(segment) in uplinks for segment in ways.external.segments
+        )
         has_names = config.dns and config.host_services
         async with asyncio.TaskGroup() as tasks:
             families = [
@@ -205,7 +207,7 @@ class ConnectivityTester(Part):
                 )
                 for version in VERSIONS
             ]
-        return tuple(result for each in families for result in each.result())
+        return tuple(result for family in families for result in family.result())
 
     async def _report(self, request: Request, lease: LeaseId, report: Report) -> None:
         await self._site.store.commit([], [Put(keys.observed(self._host, request.id), encode(report), lease)])
