@@ -51,8 +51,10 @@ GONE = [f"address del {FIRST}/24 dev eth0"]
 )
 def test_the_agent_restarts_if_it_would_choose_another_address(namespace, monkeypatch, changes, restarts):
     monkeypatch.setattr(underlay, "SETTLES_S", 0.01)
-    choose, choices, restarted = OwnAddress._choose, [], []
-    monkeypatch.setattr(OwnAddress, "_choose", lambda self: choices.append(choose(self)) or choices[-1])
+    choose, choices, restarted = OwnAddress._choose_address, [], []
+    monkeypatch.setattr(
+        OwnAddress, "_choose_address", lambda self: choices.append(choose(self)) or choices[-1]
+    )
 
     async def follow() -> None:
         running = asyncio.create_task(OwnAddress(FIRST, STORE, lambda: restarted.append(True)).run())

@@ -111,8 +111,8 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     if config.self_checks:
         yield PublishedListeners(engine)
     if config.host_services:
-        place = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
-        yield (services := HostServicesPlace(engine, place))
+        services_namespace = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
+        yield (services := HostServicesPlace(engine, services_namespace))
         yield HealthChecks(engine, driver.store, services, switch=driver.switch, replica=driver.own.records)
 
 
@@ -137,7 +137,7 @@ class Readiness(ConnectionPart):
         # A refused flow is only reported: all others are in force.
         counts = f"{len(self._engine.compiler.flows)} flows, {self._engine.view.count(Port)} ports"
         self._status = counts if state == "ok" else f"{counts}; {state}"
-        self._report()
+        self._notify_if_ready()
 
     def stuck(self, reason: str) -> None:
         """Report readiness at once: systemd must not hold up units that wait for the agent."""
@@ -148,8 +148,8 @@ class Readiness(ConnectionPart):
             self._starting.add(name)
         elif name in self._starting:
             self._starting.remove(name)
-            self._report()
+            self._notify_if_ready()
 
-    def _report(self) -> None:
+    def _notify_if_ready(self) -> None:
         if self._status and not self._starting:
             self._notifier.ready(self._status)

@@ -18,20 +18,25 @@ INTRODUCTION = (
 
 def document() -> str:
     """Return the reference page as Markdown."""
-    return "\n".join([INTRODUCTION, *(_section(one) for one in declared(Config))])
+    return "\n".join([INTRODUCTION, *(_section(declaration) for declaration in declared(Config))])
 
 
-def _section(one: Declared) -> str:
-    default = one.default_text if one.option.automatic else f"`{one.default_text}`"
-    return f"## {one.name}\n\n{one.option.effect}\n\nDefault: {default}{_range(one)}.\n"
+def _section(declaration: Declared) -> str:
+    default = declaration.default_text if declaration.option.automatic else f"`{declaration.default_text}`"
+    values = _range_text(declaration)
+    return f"## {declaration.name}\n\n{declaration.option.effect}\n\nDefault: {default}{values}.\n"
 
 
-def _range(one: Declared) -> str:
+def _range_text(declaration: Declared) -> str:
     """Return the values that an option may have, which are printed after its default."""
-    if one.choices:
-        amount = "one or more" if isinstance(one.default, tuple) else "one"
-        return f" ({amount} of {', '.join(f'`{choice}`' for choice in one.choices)})"
-    return f" ({one.option.unit}, {one.option.low:g} to {one.option.high:g})" if one.option.unit else ""
+    if declaration.choices:
+        amount = "one or more" if isinstance(declaration.default, tuple) else "one"
+        return f" ({amount} of {', '.join(f'`{choice}`' for choice in declaration.choices)})"
+    return (
+        f" ({declaration.option.unit}, {declaration.option.low:g} to {declaration.option.high:g})"
+        if declaration.option.unit
+        else ""
+    )
 
 
 if __name__ == "__main__":

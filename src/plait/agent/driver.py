@@ -125,14 +125,14 @@ class Driver:
         for extension in extensions:
             self.parts.add(*extension(self))
         self.engine.gate.on_ready(self.engine.open_gate)
-        self.engine.gate.on_open = self._opened
+        self.engine.gate.on_open = self._on_view_complete
         self.engine.on_dirty(self._on_dirty, endpoints=False)
         self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
     def _wire_view(self, store: Store, last_view: StateCache, *, boot: str, tenure: HostClaim | None) -> None:
         """The view, the store that it comes from, and the host's presence there."""
         config, claim = self.config, None if tenure is None else tenure.claim
-        view = RecalledView(config, store, last_view, boot=boot, claim=claim, on_closed=self._store_state)
+        view = RecalledView(config, store, last_view, boot=boot, claim=claim, on_closed=self._on_store_state)
         self.engine, self.store = view.engine, view.store
         self.presence = Presence(
             self.store,
@@ -141,7 +141,7 @@ class Driver:
             ttl_s=config.lease_ttl_s,
             stopped_ttl_s=config.stopped_ttl_s,
             components=self.engine.components,
-            on_name=self._name,
+            on_name=self._on_host_name_claim,
             tenure=tenure,
         )
         self.engine.faults.on_change = self.presence.report
@@ -156,7 +156,7 @@ class Driver:
         has_gossip = Plane.GOSSIP in config.reach and disk is not None
         self.own = OwnPorts(self.store, config.host, engine.faults, disk, has_gossip=has_gossip)
         self.own.allow_writes(False)
-        self.own.replica.on_store = self._store_state
+        self.own.replica.on_store = self._on_store_state
         if has_gossip:
             engine.on_endpoint = self.own.records.announce
             for endpoint in engine.view.all(Endpoint):
@@ -167,7 +167,7 @@ class Driver:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
         self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
         planes = ReachPlanes(
-            self, self._hosts.living, on_state=self._reach_state, on_gone=self._record_of_host.lose
+            self, self._hosts.living, on_state=self._on_reach_state, on_gone=self._record_of_host.lose
         )
         self.planes = planes.opened
         self.reach = ReachFeed(self.planes.plane, self.engine, interest, has_last_view=self._has_last_view)
@@ -175,11 +175,11 @@ class Driver:
             self.store,
             self.engine,
             interest,
-            self._store_state,
+            self._on_store_state,
             living=self.planes.living,
             reaches=self.vtep.reaches,
             physicals=[uplink.physical for uplink in self.config.bridge_mappings],
-            on_strangers=self._report_strangers,
+            on_strangers=self._report_incompatible_hosts,
             can_have_host_uplink=tenure is None,
             read_additions=self.store.additions,
             replica=self.own.replica,
@@ -206,7 +206,7 @@ class Driver:
             config=config,
             address=self.vtep.address,
             tunnels=tunnels,
-            on_bridge=self._appear,
+            on_bridge=self._announce_host,
         )
         conntrack = Conntrack(engine, access, self.rundir, parts)
         parts.add(
@@ -229,7 +229,7 @@ class Driver:
         self.parts.add(
             BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             HostFailures(engine, store),
-            SnatAddresses(engine, store, physicals={each.physical for each in config.bridge_mappings}),
+            SnatAddresses(engine, store, physicals={mapping.physical for mapping in config.bridge_mappings}),
             self.reporting,
             self._record_of_host,
             self.presence,
@@ -282,11 +282,11 @@ class Driver:
 
     # -- events of the parts
 
-    def _opened(self) -> None:
+    def _on_view_complete(self) -> None:
         self.engine.components.set("view", "ok")
         log.info("view complete", ports=self.engine.view.count(Port), flows=len(self.engine.compiler.flows))
 
-    def _report_strangers(self, names: Set[str]) -> None:
+    def _report_incompatible_hosts(self, names: Set[str]) -> None:
         """Report the hosts whose encryption is incompatible with this host's."""
         problem = (
             f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
@@ -295,7 +295,7 @@ class Driver:
         )
         self.engine.components.set("encryption", problem if names else "ok")
 
-    def _name(self, is_ours: bool) -> None:
+    def _on_host_name_claim(self, is_ours: bool) -> None:
         """Without its name, the driver changes nothing at the start, and later writes no records."""
         for part in self.parts:
             part.allow_writes(is_ours)
@@ -306,7 +306,7 @@ class Driver:
         if Key("host", self.config.host) in dirty:
             self.presence.check_again()
 
-    def _store_state(self, reason: str) -> None:
+    def _on_store_state(self, reason: str) -> None:
         # An unknown store stays refused, even if a part of the driver still succeeds in reading from it.
         reason = self.store.refusal or reason
         self.engine.components.set("store", reason or "ok")
@@ -328,7 +328,7 @@ class Driver:
         self.reporting.assert_again()
         self.presence.check_again()
 
-    def _reach_state(self, plane: Plane, state: str) -> None:
+    def _on_reach_state(self, plane: Plane, state: str) -> None:
         self.engine.components.set(f"reach by {plane}", state)
         if state == "ok":
             self.reporting.assert_again()
@@ -338,9 +338,9 @@ class Driver:
     def appear_again(self) -> None:
         """Publish the host's record again, because its machine has changed."""
         if self._leaves_by is not None:
-            self._appear(*self._leaves_by)
+            self._announce_host(*self._leaves_by)
 
-    def _appear(self, underlay: Underlay, bridge: BridgeInfo) -> None:
+    def _announce_host(self, underlay: Underlay, bridge: BridgeInfo) -> None:
         self._leaves_by = underlay, bridge
         for shaper in self.parts.of(UnderlayPart):
             underlay = shaper.fit_underlay(underlay)
@@ -354,8 +354,8 @@ class Driver:
             datapath=bridge.datapath_type,
             version=__version__,
             fast_path="off",
-            abilities=(*_ABILITIES, *(each for part in self.parts for each in part.abilities)),
-            uplinks=tuple(sorted({each.physical for each in self.config.bridge_mappings})),
+            abilities=(*_ABILITIES, *(ability for part in self.parts for ability in part.abilities)),
+            uplinks=tuple(sorted({mapping.physical for mapping in self.config.bridge_mappings})),
         )
         for part in self.parts:
             here = part.describe(here)

@@ -210,7 +210,7 @@ class Engine:
             portion = [key for key, _ in zip(self._behind, range(PORTION), strict=False)]
             for owner in portion:
                 del self._behind[owner]
-            self._take(self.compiler.run(portion))
+            self._pass_to_switch(self.compiler.run(portion))
             if not self._behind:
                 self._more.clear()
                 self._open_when_compiled()
@@ -249,10 +249,10 @@ class Engine:
         if len(owners) <= PORTION:
             for owner in owners:
                 self._behind.pop(owner, None)
-            self._take(self.compiler.run(owners))
+            self._pass_to_switch(self.compiler.run(owners))
         else:
             # Compile policies before the ports that they filter.
-            self._behind.update(dict.fromkeys(sorted(owners, key=_turn)))
+            self._behind.update(dict.fromkeys(sorted(owners, key=_compile_order)))
             self._more.set()
 
     def _open_when_compiled(self) -> None:
@@ -261,7 +261,7 @@ class Engine:
             self.gate.open()
             self.work.set()
 
-    def _take(self, touched: Touched) -> None:
+    def _pass_to_switch(self, touched: Touched) -> None:
         if touched:
             self.replacements += bool(touched.replaced) or any(key[0] in DECIDING for key in touched.flows)
             self.switch.desired_changed(touched)
@@ -290,19 +290,19 @@ class Engine:
         ]
 
 
-_TURNS = {kind: turn for turn, kind in enumerate(APPS_BY_KIND)}
+_COMPILE_ORDER = {kind: turn for turn, kind in enumerate(APPS_BY_KIND)}
 
 
-def _turn(owner: Key) -> int:
-    return _TURNS[owner.kind]
+def _compile_order(owner: Key) -> int:
+    return _COMPILE_ORDER[owner.kind]
 
 
 class ViewCache(Generic[K, V]):
-    """A cache of `work_out(lens, key)`. Each value is kept until a record that it depends on changes."""
+    """A cache of `compute(lens, key)`. Each value is kept until a record that it depends on changes."""
 
-    def __init__(self, engine: Engine, work_out: Callable[[Lens, K], V]) -> None:
+    def __init__(self, engine: Engine, compute: Callable[[Lens, K], V]) -> None:
         self._engine = engine
-        self._work_out = work_out
+        self._compute = compute
         self._known: dict[K, V] = {}
         self._readers: Readers[K] = Readers()
         engine.on_dirty(self._on_dirty)
@@ -311,7 +311,7 @@ class ViewCache(Generic[K, V]):
         """Return the present value for `key`."""
         if key not in self._known:
             lens = Lens(self._engine.view)
-            self._known[key] = self._work_out(lens, key)
+            self._known[key] = self._compute(lens, key)
             self._readers.remember(key, lens.reads)
         return self._known[key]
 

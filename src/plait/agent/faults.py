@@ -83,6 +83,6 @@ class Faults:
         self._by_source[source] = problems
         if not problems:
             del self._by_source[source]
-        present = (each for own in self._by_source.values() for each in own)
+        present = (problem for of_source in self._by_source.values() for problem in of_source)
         self.reported = tuple(sorted(present, key=lambda each: each.is_warning)[:MAX_REPORTED])
         self.on_change(self.reported)

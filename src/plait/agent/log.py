@@ -100,7 +100,7 @@ def _text_value(value: object) -> str:
 
 def _escaped(text: str, *, quote: bool = False) -> str:
     """Escape a text so that it prints as one line. Letters of other scripts are kept."""
-    safe = "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in text)
+    safe = "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
     return safe.replace('"', '\\"') if quote else safe
 
 
@@ -140,7 +140,7 @@ class _Lines:
 def _is_journal(stream: TextIO, journal: str) -> bool:
     """Whether `stream` is the one that systemd connected to the journal: $JOURNAL_STREAM, systemd.exec(5)."""
     try:
-        found = os.fstat(stream.fileno())
+        status = os.fstat(stream.fileno())
     except (OSError, ValueError, AttributeError):
         return False
-    return journal == f"{found.st_dev}:{found.st_ino}"
+    return journal == f"{status.st_dev}:{status.st_ino}"

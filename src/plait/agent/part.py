@@ -213,7 +213,7 @@ class Parts:
             insort(self._in_turn, part, key=lambda each: each.turn)
             self.handlers |= part.handlers()
             for call, addition in part.additions().items():
-                self.handlers[call] = partial(_extended, self.handlers[call], addition)
+                self.handlers[call] = partial(_call_with_addition, self.handlers[call], addition)
             self.switch_only += part.switch_only
             for reason, service in part.punts().items():
                 self.punts.serve(reason, service)
@@ -241,7 +241,7 @@ class Parts:
         return iter(self._in_turn)
 
 
-async def _extended(handler: Handler, addition: Addition, request: dict[str, Any]) -> object:
+async def _call_with_addition(handler: Handler, addition: Addition, request: dict[str, Any]) -> object:
     answer: Any = await handler(request)
     await addition(request, answer)
     return answer

@@ -82,13 +82,13 @@ class ReachPlanes(Part):
 
     def handlers(self) -> Mapping[str, Handler]:
         return {
-            "gossip": lambda request: self._ask("gossip", _NO_GOSSIP),
-            "bgp_neighbours": lambda request: self._ask("bgp neighbours", _NO_BGP),
-            "bgp_routes": self._routes,
-            "bgp_strangers": self._foreign,
+            "gossip": lambda request: self._inspect_plane("gossip", _NO_GOSSIP),
+            "bgp_neighbours": lambda request: self._inspect_plane("bgp neighbours", _NO_BGP),
+            "bgp_routes": self._bgp_routes,
+            "bgp_strangers": self._bgp_only_endpoints,
         }
 
-    async def _ask(self, what: str, without_plane: str) -> Any:
+    async def _inspect_plane(self, what: str, without_plane: str) -> Any:
         if what not in self.opened.inspect:
             raise NotNow(without_plane)
         try:
@@ -96,15 +96,15 @@ class ReachPlanes(Part):
         except ReachUnavailable as error:
             raise NotNow(str(error)) from None
 
-    async def _routes(self, request: dict[str, Any]) -> object:
-        rows = await self._ask("bgp routes", _NO_BGP)
+    async def _bgp_routes(self, request: dict[str, Any]) -> object:
+        rows = await self._inspect_plane("bgp routes", _NO_BGP)
         for row in rows:
             id = row["network"] or ""
             importer = self._view.get(Network, id) or self._view.get(Router, id)
             row["network"] = row["network"] if importer is None else importer.name
         return rows
 
-    async def _foreign(self, request: dict[str, Any]) -> object:
+    async def _bgp_only_endpoints(self, request: dict[str, Any]) -> object:
         """Return endpoints with `address` that only BGP knows, with their hosts, and learned prefixes."""
         wanted = span(str(request.get("address")))
         endpoints = [
@@ -113,7 +113,7 @@ class ReachPlanes(Part):
             if is_foreign(endpoint) and request.get("address") in endpoint.ips
             if (host := self._view.get(LiveHost, endpoint.host)) is not None
         ]
-        learned = [each for each in self._view.all(RemotePrefix) if span(each.prefix).covers(wanted)]
+        learned = [remote for remote in self._view.all(RemotePrefix) if span(remote.prefix).covers(wanted)]
         return {"endpoints": endpoints, "prefixes": to_builtins(learned)}
 
 
@@ -134,9 +134,9 @@ def segments_of(engine: Engine) -> Segments:
             for interface in view.all(RouterInterface):
                 router = routers.get(interface.router)
                 if router is not None and router.export_targets:
-                    routed.setdefault(interface.network, []).append(_routed(router, interface))
+                    routed.setdefault(interface.network, []).append(_routed_subnet(router, interface))
             segments.set(
-                {each.id: _segment(each, routed.get(each.id, [])) for each in view.all(Network)},
+                {network.id: _segment(network, routed.get(network.id, [])) for network in view.all(Network)},
                 {
                     id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
                     for id, router in routers.items()
@@ -144,7 +144,7 @@ def segments_of(engine: Engine) -> Segments:
                 },
             )
 
-    segments = Segments({each.id: each for each in engine.view.all(RemotePrefix)}, learn)
+    segments = Segments({remote.id: remote for remote in engine.view.all(RemotePrefix)}, learn)
     engine.on_dirty(on_dirty)
     on_dirty({Key("network", "")})
     return segments
@@ -160,7 +160,7 @@ def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
     )
 
 
-def _routed(router: Router, interface: RouterInterface) -> RoutedSubnet:
+def _routed_subnet(router: Router, interface: RouterInterface) -> RoutedSubnet:
     """Include the routes whose egress is this interface."""
     subnet = span(interface.prefix)
     return RoutedSubnet(

@@ -36,17 +36,17 @@ class _Problem(Exception):
 async def findings(config: Config) -> list[Finding]:
     """Run all checks at once."""
     checks: dict[str, Awaitable[str]] = {
-        "store": _store(config.store),
-        "switch": _switch(config),
-        "underlay": asyncio.to_thread(_underlay, config),
-        "state_dir": asyncio.to_thread(_writable, config.state_dir),
-        "socket": asyncio.to_thread(_writable, Path(config.socket).parent),
+        "store": _check_store(config.store),
+        "switch": _check_switch(config),
+        "underlay": asyncio.to_thread(_check_underlay, config),
+        "state_dir": asyncio.to_thread(_check_writable, config.state_dir),
+        "socket": asyncio.to_thread(_check_writable, Path(config.socket).parent),
     }
     options = Finding(check="options", ok=True, detail=f"valid, for host {config.host}")
-    return [options, *await asyncio.gather(*(_finding(*each) for each in checks.items()))]
+    return [options, *await asyncio.gather(*(_run_check(*each) for each in checks.items()))]
 
 
-async def _finding(name: str, check: Awaitable[str]) -> Finding:
+async def _run_check(name: str, check: Awaitable[str]) -> Finding:
     try:
         return Finding(check=name, ok=True, detail=await asyncio.wait_for(check, TIMEOUT_S))
     except TimeoutError:
@@ -57,7 +57,7 @@ async def _finding(name: str, check: Awaitable[str]) -> Finding:
         return Finding(check=name, ok=False, detail=str(error))
 
 
-async def _store(url: str) -> str:
+async def _check_store(url: str) -> str:
     async with closed_after(open_store(url)) as store:
         if url.startswith("sqlite:") and not _has_file(url):
             return f"{url} will be created"
@@ -67,12 +67,12 @@ async def _store(url: str) -> str:
     return f"{without_password(url).partition('?')[0]} answers"
 
 
-async def _switch(config: Config) -> str:
+async def _check_switch(config: Config) -> str:
     async with closed_after(await OvsdbConnection.connect(config.ovsdb, config.tls)) as database:
         (bridges,) = await database.call(
             "transact", "Open_vSwitch", {"op": "select", "table": "Bridge", "where": [], "columns": ["name"]}
         )
-    missing = {each.bridge for each in config.bridge_mappings} - {
+    missing = {mapping.bridge for mapping in config.bridge_mappings} - {
         row["name"] for row in bridges.get("rows", ())
     }
     if missing:
@@ -82,7 +82,7 @@ async def _switch(config: Config) -> str:
     return f"its database answers at {config.ovsdb}"
 
 
-def _underlay(config: Config) -> str:
+def _check_underlay(config: Config) -> str:
     address = underlay_address(config.underlay_address, config.store)
     if not config.ovsdb.startswith("unix:"):
         return f"{address}, not checked because the switch may be on another machine"
@@ -96,13 +96,13 @@ def _underlay(config: Config) -> str:
 
 def _has_file(url: str) -> bool:
     path = Path(unquote(split_url(url).path))
-    _writable(path.parent)
+    _check_writable(path.parent)
     if path.exists() and not os.access(path, os.W_OK):
         raise _Problem(f"{path} can't be written: run the agent as its owner")
     return path.exists()
 
 
-def _writable(folder: Path) -> str:
+def _check_writable(folder: Path) -> str:
     if problem := unwritable(folder):
         raise _Problem(problem)
     return f"{folder} {'can be written' if folder.exists() else 'will be made'}"
@@ -110,7 +110,7 @@ def _writable(folder: Path) -> str:
 
 def unwritable(folder: Path) -> str:
     """Return why a folder can't be written or created, and the remedy; "" if it can."""
-    nearest = next(each for each in (folder, *folder.absolute().parents) if each.exists())
+    nearest = next(path for path in (folder, *folder.absolute().parents) if path.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
         return f"{nearest} is not a folder that this user can write to: choose another, or run as root"
     return ""

@@ -131,14 +131,14 @@ class RecalledView(Part):
         self._is_recalled = False
         self._is_whole = False
         self._is_unsaved = asyncio.Event()
-        self.engine = Engine(config.host, self._remember)
+        self.engine = Engine(config.host, self._save_changes)
         self.store = KnownStore(
             store,
             config.host,
             boot=boot,
             claim=claim,
             needed_keys=self._needed_keys,
-            on_written=lambda: self._remember(()),
+            on_written=lambda: self._save_changes(()),
             on_closed=on_closed,
         )
 
@@ -163,16 +163,16 @@ class RecalledView(Part):
         while await self._is_unsaved.wait():
             self._is_unsaved.clear()
             await retry.pause()
-            self._remember(())
+            self._save_changes(())
 
     def _needed_keys(self) -> list[str]:
         """Return the keys of the view's records; without recalled intent, those of plugged ports."""
         view = self.engine.view
         if self._is_whole or self.engine.gate.is_open:
             return records_of(view)
-        return [*records_of(view), *(keys.bound(view.host, each.owner) for each in view.numbers(ZONE))]
+        return [*records_of(view), *(keys.bound(view.host, number.owner) for number in view.numbers(ZONE))]
 
-    def _remember(self, changes: Iterable[Change]) -> None:
+    def _save_changes(self, changes: Iterable[Change]) -> None:
         if self._is_recalled:
             self._last_view.save([*to_disk(changes), *known_to_disk(self.store.known)])
             self.engine.components.set("disk", self._last_view.problem or "ok")

@@ -63,7 +63,7 @@ class DiskView:
         try:
             return self._open_or_begin_anew()
         except OSError as error:
-            self._trouble(error)
+            self._report_disk_error(error)
             return {}
 
     def save(self, changes: Iterable[tuple[str, bytes | None]]) -> None:
@@ -76,7 +76,7 @@ class DiskView:
                 self._open_or_begin_anew()
             self._append(list(self._owed.items()))
         except OSError as error:
-            self._trouble(error)
+            self._report_disk_error(error)
             return
         self._owed.clear()
         if self.problem is not None:
@@ -93,12 +93,12 @@ class DiskView:
             await asyncio.to_thread(_sync, os.dup(self._file), self.path.parent)
             self.problem = self.problem if self._owed else None
         except OSError as error:
-            self._trouble(error)
+            self._report_disk_error(error)
 
     def close(self) -> None:
         """Close the file, after waiting for a rewrite in progress."""
         if self._rewriting is not None:
-            self._finish(self._rewriting)
+            self._finish_rewrite(self._rewriting)
         if self._file is not None:
             os.close(self._file)
             self._file = None
@@ -153,11 +153,11 @@ class DiskView:
         """Once a journal has doubled, most of it is old, and rewriting costs no more than writing it did."""
         if self._rewriting is not None:
             if not self._rewriting.thread.is_alive():
-                self._finish(self._rewriting)
+                self._finish_rewrite(self._rewriting)
         elif self._size > self._limit and self._file is not None:
             self._rewriting = _Rewriting(self.path, os.dup(self._file), self._size)
 
-    def _finish(self, rewriting: "_Rewriting") -> None:
+    def _finish_rewrite(self, rewriting: "_Rewriting") -> None:
         """Put the rewritten journal in place of the old one, with what was appended meanwhile."""
         self._rewriting = None
         rewriting.thread.join()
@@ -183,7 +183,7 @@ class DiskView:
         )
         os.replace(self.path, aside)
 
-    def _trouble(self, error: OSError) -> None:
+    def _report_disk_error(self, error: OSError) -> None:
         reason = error.strerror or str(error)
         if self.problem != reason:
             log.warning(

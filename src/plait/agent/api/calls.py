@@ -136,10 +136,12 @@ class _Clients:
         try:
             if len(self._tasks) > MAX_CONNECTIONS:
                 writer.write(
-                    _refusal(f"{MAX_CONNECTIONS} clients are connected: try again when one has disconnected")
+                    _encode_refusal(
+                        f"{MAX_CONNECTIONS} clients are connected: try again when one has disconnected"
+                    )
                 )
             else:
-                await self._converse(reader, writer)
+                await self._serve_connection(reader, writer)
         except (OSError, TimeoutError):
             pass  # The client has disconnected or timed out.
         except asyncio.CancelledError:
@@ -154,40 +156,42 @@ class _Clients:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
             try:
                 async with asyncio.timeout(IDLE_TIMEOUT_S):
                     line = await reader.readline()
             except ValueError:
-                writer.write(_refusal(f"a request has at most {MAX_REQUEST_BYTES} bytes"))
+                writer.write(_encode_refusal(f"a request has at most {MAX_REQUEST_BYTES} bytes"))
                 return
             if not line.endswith(b"\n"):
                 return
-            writer.write(await self._answer(line))
+            writer.write(await self._answer_request(line))
             async with asyncio.timeout(IDLE_TIMEOUT_S):
                 await writer.drain()
 
-    async def _answer(self, line: bytes) -> bytes:
+    async def _answer_request(self, line: bytes) -> bytes:
         try:
             request = msgspec.json.decode(line, type=dict[str, Any])
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return _refusal('a request is a JSON object on one line, such as {"call": "status"}')
+            return _encode_refusal('a request is a JSON object on one line, such as {"call": "status"}')
         name = request.pop("call", None)
         handler = self._handlers.get(name) if isinstance(name, str) else None
         if handler is None:
-            return _refusal(f"unknown call: this agent knows {', '.join(sorted(self._handlers))}")
+            return _encode_refusal(f"unknown call: this agent knows {', '.join(sorted(self._handlers))}")
         try:
             reply = msgspec.json.encode({"ok": await handler(request)}) + b"\n"
         except NotNow as error:
-            return _refusal(str(error))
+            return _encode_refusal(str(error))
         except Exception:
             log.exception("call failed, the agent goes on", call=name)
-            return _refusal(f"{name} failed inside the agent: see its log")
+            return _encode_refusal(f"{name} failed inside the agent: see its log")
         if len(reply) > MAX_REPLY_BYTES:
-            return _refusal(f"the answer to {name} is larger than {MAX_REPLY_BYTES} bytes: ask for less")
+            return _encode_refusal(
+                f"the answer to {name} is larger than {MAX_REPLY_BYTES} bytes: ask for less"
+            )
         return reply
 
 
-def _refusal(reason: str) -> bytes:
+def _encode_refusal(reason: str) -> bytes:
     return msgspec.json.encode({"error": reason}) + b"\n"

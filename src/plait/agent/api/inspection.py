@@ -69,7 +69,7 @@ class Inspection(Part):
             "ofproto_trace": self.ofproto_trace,
         }
 
-    def _connected(self) -> OpenFlowConnection:
+    def _require_connection(self) -> OpenFlowConnection:
         if self._switch.connection is None:
             raise NotNow("the switch is not connected: see `plait status`")
         return self._switch.connection
@@ -98,7 +98,7 @@ class Inspection(Part):
             "packets_refused": self._driver.parts.punts.refused,
             "fast_path": {"state": "off"},
             "conflicts": [
-                {"flow": _named(key), "owners": [owner.id for owner in owners]}
+                {"flow": _key_text(key), "owners": [owner.id for owner in owners]}
                 for key, owners in self._engine.compiler.conflicts().items()
             ],
         }
@@ -119,7 +119,7 @@ class Inspection(Part):
             packets, octets = counters.get(key, (None, None))
             rows.append(
                 {
-                    **_described(key, entry),
+                    **_describe_flow(key, entry),
                     "packets": packets,
                     "bytes": octets,
                     "in_step": self._engine.switch.in_step((key,)),
@@ -137,7 +137,7 @@ class Inspection(Part):
 
     async def rule_counters(self, request: JsonObject) -> JsonObject:
         """Return each rule's packets and bytes on this host, both ways, since its flows were installed."""
-        connection = self._connected()
+        connection = self._require_connection()
         counters: dict[str, dict[str, int]] = {
             rule.id: {"packets": 0, "bytes": 0} for rule in self._engine.view.all(Rule)
         }
@@ -154,12 +154,12 @@ class Inspection(Part):
 
         Keys are owners (`model/view/metering.py`).
         """
-        connection = self._connected()
-        owners = {each.number: each.owner for each in self._engine.view.numbers(METER)}
-        counted = {owners.get(each.meter_id): each for each in await connection.dump_meter_stats()}
+        connection = self._require_connection()
+        owners = {number.number: number.owner for number in self._engine.view.numbers(METER)}
+        counted = {owners.get(stats.meter_id): stats for stats in await connection.dump_meter_stats()}
         limits = {
-            owner: {"packets": each.n_packets, "dropped": each.n_dropped_packets}
-            for owner, each in counted.items()
+            owner: {"packets": stats.n_packets, "dropped": stats.n_dropped_packets}
+            for owner, stats in counted.items()
             if owner is not None
         }
         return {"host": self._engine.view.host, "limits": limits}
@@ -169,7 +169,7 @@ class Inspection(Part):
 
         Both are None if the port is not here.
         """
-        connection = self._connected()
+        connection = self._require_connection()
         endpoint = self._engine.view.endpoint(str(request.get("port")))
         drops = None
         if endpoint is not None and endpoint.ofport is not None:
@@ -183,7 +183,7 @@ class Inspection(Part):
 
     async def audit(self, request: JsonObject) -> JsonObject:
         """Compare the current flows with those of a fresh compile, and with the switch's."""
-        connection = self._connected()
+        connection = self._require_connection()
         fresh = await self._compiled_afresh()
         dumped = await connection.dump_many_flows(len(self._engine.compiler.flows), actual)
         has = {flow.key: flow for flow in dumped}
@@ -194,13 +194,13 @@ class Inspection(Part):
         wanted = compiler.flows
         differences = [
             *(
-                f"differs from a fresh compile: {_named(key)}"
+                f"differs from a fresh compile: {_key_text(key)}"
                 for current, now in (
                     (wanted, fresh.flows),
                     (compiler.groups, fresh.groups),
                     (compiler.meters, fresh.meters),
                 )
-                for key in _different(dict(current), dict(now))
+                for key in _differing_keys(dict(current), dict(now))
             ),
             *(f"missing on the switch: {Flow(key, b'')}" for key in wanted.keys() - has.keys()),
             *(
@@ -214,12 +214,12 @@ class Inspection(Part):
                 if (wanted[key].instructions, wanted[key].cookie) != (has[key].instructions, has[key].cookie)
             ),
             *(
-                f"different on the switch: {_named(id)}"
-                for id in _different({id: e.group for id, e in compiler.groups.items()}, has_groups)
+                f"different on the switch: {_key_text(id)}"
+                for id in _differing_keys({id: e.group for id, e in compiler.groups.items()}, has_groups)
             ),
             *(
-                f"different on the switch: {_named(key)}"
-                for key in _different({key: e.meter for key, e in compiler.meters.items()}, has_meters)
+                f"different on the switch: {_key_text(key)}"
+                for key in _differing_keys({key: e.meter for key, e in compiler.meters.items()}, has_meters)
             ),
         ]
         return {
@@ -265,17 +265,17 @@ class Inspection(Part):
             raise NotNow(str(error)) from None
 
 
-def _named(key: EntryKey) -> str:
+def _key_text(key: EntryKey) -> str:
     if isinstance(key, bytes):
         return str(Flow(key, b""))
     return f"group {key}" if isinstance(key, int) else f"meter {key.id}"
 
 
-def _different(one: dict[Any, Any], other: dict[Any, Any]) -> set[Any]:
+def _differing_keys(one: dict[Any, Any], other: dict[Any, Any]) -> set[Any]:
     return {key for key in one.keys() | other.keys() if one.get(key) != other.get(key)}
 
 
-def _described(key: bytes, entry: FlowEntry) -> JsonObject:
+def _describe_flow(key: bytes, entry: FlowEntry) -> JsonObject:
     flow = Flow(key, entry.instructions)
     return {
         "table": flow.table,
@@ -305,23 +305,25 @@ async def dropped(
     if endpoint.policy:
         of_defaults = cookie(DEFAULTS.number, Key("policy", endpoint.policy))
         flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
-        denied = sum(each.n_packets for each in flows if denies(each))
+        denied = sum(flow.n_packets for flow in flows if denies(flow))
     owners = {of_port(endpoint.id, way) for way in TrafficDirection}
-    metered = (each for each in engine.view.members("numbers", METER).values() if isinstance(each, Number))
-    numbers = {each.number for each in metered if each.owner in owners}
+    metered = (
+        number for number in engine.view.members("numbers", METER).values() if isinstance(number, Number)
+    )
+    numbers = {number.number for number in metered if number.owner in owners}
     meters = await connection.dump_meter_stats()
     return {
         **await dropped_at(connection, ofport),
         "denied_by_default": denied,
         "denied_for_ports": len(engine.view.members("policy", endpoint.policy)) if endpoint.policy else 0,
-        "too_fast": sum(each.n_dropped_packets for each in meters if each.meter_id in numbers),
+        "too_fast": sum(meter.n_dropped_packets for meter in meters if meter.meter_id in numbers),
     }
 
 
 async def dropped_at(connection: OpenFlowConnection, ofport: int) -> dict[str, int]:
     """Return the packets that the flows of a port have dropped, by reason."""
     flows = await connection.dump_flows(match=match(in_port=ofport))
-    packets = {actual(each).key: each.n_packets for each in flows}
+    packets = {actual(flow).key: flow.n_packets for flow in flows}
     return {reason: packets.get(flow(ofport).key, 0) for reason, flow in OF_PORT.items()}
 
 

@@ -27,13 +27,13 @@ from plait.store.kinds import Records, all_kinds, records_of, records_of_all
 def intent_in(view: View) -> Records:
     """Return the records that the view has from the store, and the live hosts."""
     stored = {kind.type for kind in all_kinds()}
-    found = (each for type in view_kinds() if type in stored for each in view.all(type))
-    return records_of_all(each for each in found if isinstance(each, Entity))
+    records = (record for type in view_kinds() if type in stored for record in view.all(type))
+    return records_of_all(record for record in records if isinstance(record, Entity))
 
 
 def other_agents(view: View) -> Records:
     """Return an empty health record for each host with an agent: its components are not known here."""
-    return records_of_all(Health(host=each.name) for each in view.all(LiveHost) if not each.is_unattended)
+    return records_of_all(Health(host=host.name) for host in view.all(LiveHost) if not host.is_unattended)
 
 
 def other_ports(view: View) -> Iterator[Records]:
@@ -44,7 +44,7 @@ def other_ports(view: View) -> Iterator[Records]:
         is_own = endpoint.host == view.host or view.get(Port, endpoint.port) is not None
         if network is None or is_own or is_foreign(endpoint):
             continue
-        name = next((each for each in endpoint.names[:1] if (network.project, each) not in taken), None)
+        name = next((alias for alias in endpoint.names[:1] if (network.project, alias) not in taken), None)
         try:
             port = _port_of(endpoint, name or endpoint.port, network, view)
         except Invalid:
@@ -56,7 +56,9 @@ def other_ports(view: View) -> Iterator[Records]:
 
 
 def _port_of(endpoint: Endpoint, name: str, network: Network, view: View) -> Port:
-    subnets = [each for each in view.members("subnets", network.id).values() if isinstance(each, Subnet)]
+    subnets = [
+        subnet for subnet in view.members("subnets", network.id).values() if isinstance(subnet, Subnet)
+    ]
     addresses = (
         FixedAddress(subnet.id, ip)
         for ip in endpoint.ips
@@ -73,5 +75,5 @@ def _port_of(endpoint: Endpoint, name: str, network: Network, view: View) -> Por
         host=endpoint.host,
         sequence=endpoint.sequence,
         groups=endpoint.groups,
-        aliases=tuple(each for each in endpoint.names if each != name),
+        aliases=tuple(alias for alias in endpoint.names if alias != name),
     )

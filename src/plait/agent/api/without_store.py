@@ -75,23 +75,23 @@ class WithoutStore(Part):
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._save(), name="outage noted")
+            tasks.create_task(self._keep_notes_saved(), name="outage noted")
             if self._has_gossip:
                 tasks.create_task(self._read_members(), name="members read")
 
-    def _sources(self) -> Iterator[Records]:
+    def _record_sources(self) -> Iterator[Records]:
         """Yield all records of the answer. A later source replaces the keys of an earlier one."""
         yield {key: item.value for key, item in self._driver.own.records.items.items()}
         yield from other_ports(self._view)
         yield intent_in(self._view)
         yield other_agents(self._view)
         yield records_of_all(self._notes.hosts.values())
-        yield {keys.admitted(each.host): encode(each) for each in self._notes.members}
+        yield {keys.admitted(member.host): encode(member) for member in self._notes.members}
         yield self._own_reports()
 
     def _own_reports(self) -> Records:
         # The answer itself reports the store.
-        components = sorted(each for each in self._engine.components.states.items() if each[0] != "store")
+        components = sorted(state for state in self._engine.components.states.items() if state[0] != "store")
         health = Health(
             host=self._view.host,
             components=tuple(components),
@@ -108,18 +108,18 @@ class WithoutStore(Part):
             str(request.get("store")), self._driver.config.store
         ):
             raise NotNow("this agent follows another store")
-        reason = self._reason() or (await self._probe() if request.get("probe") else "")
+        reason = self._outage_reason() or (await self._probe_store() if request.get("probe") else "")
         if not reason:
             raise NotNow("this agent reaches the store: ask the store")
         if not self._view.count(LiveHost):
             raise NotNow("this agent has never read the store")
         records: Records = {}
-        for number, source in enumerate(self._sources() if request.get("records") else ()):
+        for number, source in enumerate(self._record_sources() if request.get("records") else ()):
             records |= source
             if number % PORTION == 0:
                 await asyncio.sleep(0)
-        groups = {group for each in self._view.all(Endpoint) for group in each.groups}
-        since, is_exact = self._since()
+        groups = {group for endpoint in self._view.all(Endpoint) for group in endpoint.groups}
+        since, is_exact = self._outage_start()
         return AgentView(
             host=self._view.host,
             reason=reason,
@@ -134,11 +134,11 @@ class WithoutStore(Part):
             unknown_groups=tuple(id for id in groups if keys.group(id) not in records),
         )
 
-    def _reason(self) -> str:
+    def _outage_reason(self) -> str:
         state = self._engine.components.states.get("store", STARTING)
         return "" if state in ("ok", STARTING) else state
 
-    async def _probe(self) -> str:
+    async def _probe_store(self) -> str:
         """Return why the store does not answer, because its watches notice that only after some seconds."""
         try:
             async with asyncio.timeout(PROBE_S):
@@ -149,7 +149,7 @@ class WithoutStore(Part):
 
     # -- the notes
 
-    def _since(self) -> tuple[float, bool]:
+    def _outage_start(self) -> tuple[float, bool]:
         if self._notes.since is not None:
             return self._notes.since, self._notes.is_since_exact
         return (time.time(), True) if self._had_store else (self._started_at, False)
@@ -157,8 +157,8 @@ class WithoutStore(Part):
     def _note_store(self, component: str) -> None:
         if component != "store":
             return
-        if self._reason():
-            self._notes.since, self._notes.is_since_exact = self._since()
+        if self._outage_reason():
+            self._notes.since, self._notes.is_since_exact = self._outage_start()
         elif self._engine.components.states[component] == "ok":
             self._notes.since, self._had_store = None, True
             self._have_hosts_changed.set()
@@ -191,17 +191,17 @@ class WithoutStore(Part):
                 known, admitted = await self._driver.store.snapshots([keys.INVENTORY, keys.ADMITTED])
                 noted = self._notes.hosts
                 self._notes.hosts = {
-                    each.name: self._as_seen(
-                        each, each.silent_since or noted.get(each.name, each).silent_since
+                    host.name: self._as_seen(
+                        host, host.silent_since or noted.get(host.name, host).silent_since
                     )
-                    for each in readable(Host, known.items)
+                    for host in readable(Host, known.items)
                 }
                 self._notes.members = list(readable(Admission, admitted.items))
                 self._is_unsaved.set()
             await wait_at_most(self._have_hosts_changed, _MEMBERS_S)
             await asyncio.sleep(_PAUSE_PER_HOST_S * len(self._notes.hosts) * random())
 
-    async def _save(self) -> None:
+    async def _keep_notes_saved(self) -> None:
         """Write the notes when they change. The component `disk` reports a disk that refuses them."""
         saved = read_secret(self._file) or msgspec.json.encode(_Notes())
         while await self._is_unsaved.wait():

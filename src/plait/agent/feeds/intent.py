@@ -67,7 +67,7 @@ class IntentFeed(Part):
         self._interest = interest
         self._on_store = on_store
         self._reaches = reaches
-        self._strangers: frozenset[str] = frozenset()
+        self._incompatible: frozenset[str] = frozenset()
         self._on_strangers = on_strangers
         self._host_changes: list[Change] = []
         self._have_hosts_changed = asyncio.Event()
@@ -81,7 +81,7 @@ class IntentFeed(Part):
             store,
             engine,
             self._loader,
-            self._wanted,
+            self._wanted_sources,
             on_complete=self._recheck_ports,
             on_store=on_store,
             read_additions=read_additions or store.snapshots,
@@ -123,7 +123,7 @@ class IntentFeed(Part):
 
     # -- the sources to follow
 
-    def _wanted(self) -> set[SourceId]:
+    def _wanted_sources(self) -> set[SourceId]:
         needed = self._needs()
         self._follow_endpoints(needed.joined)
         return self._loader.wanted(needed) | self._always_wanted
@@ -160,11 +160,11 @@ class IntentFeed(Part):
 
     # -- hosts
 
-    def _note_stranger(self, name: str, *, is_stranger: bool) -> None:
-        before = self._strangers
-        self._strangers = before | {name} if is_stranger else before - {name}
-        if self._strangers != before:
-            self._on_strangers(self._strangers)
+    def _note_if_incompatible(self, name: str, *, is_stranger: bool) -> None:
+        before = self._incompatible
+        self._incompatible = before | {name} if is_stranger else before - {name}
+        if self._incompatible != before:
+            self._on_strangers(self._incompatible)
 
     async def _follow_hosts(self) -> None:
         are_known = False
@@ -173,14 +173,14 @@ class IntentFeed(Part):
                 match event:
                     case HostUp(record):
                         is_stranger = record.name != self._engine.view.host and not self._reaches(record)
-                        self._note_stranger(record.name, is_stranger=is_stranger)
+                        self._note_if_incompatible(record.name, is_stranger=is_stranger)
                         change = Change(LiveHost, record.name, None if is_stranger else record)
                     case HostDown(name) if name == self._engine.view.host:
                         # This host is alive, whether the store has its record or not.
                         self._engine.notify_watchers({Key("host", name)})
                         continue
                     case HostDown(name):
-                        self._note_stranger(name, is_stranger=False)
+                        self._note_if_incompatible(name, is_stranger=False)
                         change = Change(LiveHost, name, None)
                     case HostsKnown():
                         self._on_store("")

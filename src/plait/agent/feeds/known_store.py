@@ -131,20 +131,20 @@ class KnownStore:
 
         Raises StoreError.
         """
-        found = await store.get([*self._fence, keys.accepted(self._host), keys.SETTINGS])
-        identity, accepted = identity_in(found), found.items.get(keys.accepted(self._host))
+        snapshot = await store.get([*self._fence, keys.accepted(self._host), keys.SETTINGS])
+        identity, accepted = identity_in(snapshot), snapshot.items.get(keys.accepted(self._host))
         needed_keys = self._needed_keys()
         if not needed_keys or (identity and accepted and accepted.value.decode() == identity.id):
-            return found, sealed(identity)
+            return snapshot, sealed(identity)
         if self.known is not None:
             # The etcd of a `plait cluster` loses no commit in a power cut, so its revisions outlast a boot.
-            boot = self.known.boot if keys.SETTINGS in found.items else self._boot
-            return found, difference(self.known.here(self._host, boot), found)
+            boot = self.known.boot if keys.SETTINGS in snapshot.items else self._boot
+            return snapshot, difference(self.known.here(self._host, boot), snapshot)
         for portion in portions(needed_keys):
             # Ids are random: a store that has one of them is the one that the view came from.
             if (await store.get(portion)).items:
-                return found, sealed(identity)
-        return found, StoreDifference("it has none of this host's networks and ports")
+                return snapshot, sealed(identity)
+        return snapshot, StoreDifference("it has none of this host's networks and ports")
 
     # -- the store contract
 
@@ -153,31 +153,31 @@ class KnownStore:
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
         await self._known_identity()
-        found = await self._store.snapshots(prefixes)
+        snapshots = await self._store.snapshots(prefixes)
         await self._checks.after_now()
-        return found
+        return snapshots
 
     async def additions(self, prefixes: Sequence[str]) -> list[Snapshot]:
         """Like `snapshots`, for prefixes of which the view has nothing yet; see rule 2."""
         known = await self._known_identity()
-        found = await self._store.snapshots(prefixes)
-        if not all(each.items and each.revision >= known.seen for each in found):
+        snapshots = await self._store.snapshots(prefixes)
+        if not all(snapshot.items and snapshot.revision >= known.seen for snapshot in snapshots):
             await self._checks.after_now()
         self._refuse_unknown()
-        return found
+        return snapshots
 
     async def first(self, prefix: str, count: int) -> Snapshot:
         await self._known_identity()
-        found = await self._store.first(prefix, count)
+        snapshot = await self._store.first(prefix, count)
         await self._checks.after_now()
-        return found
+        return snapshot
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
         known = await self._known_identity()
-        found = await self._read([*keys, *self._checked_keys])
-        self._check(known, found)
-        asked = {key: item for key, item in found.items.items() if key not in self._checked_keys}
-        return Snapshot(found.revision, asked)
+        snapshot = await self._read([*keys, *self._checked_keys])
+        self._verify_identity(known, snapshot)
+        asked = {key: item for key, item in snapshot.items.items() if key not in self._checked_keys}
+        return Snapshot(snapshot.revision, asked)
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
         mark = keys.written(self._host)
@@ -200,7 +200,7 @@ class KnownStore:
                 self.unanswered.set()
                 raise
             if isinstance(outcome, Committed):
-                self._note(outcome.revision, is_written=lasts)
+                self._note_revision(outcome.revision, is_written=lasts)
                 return outcome
             if any(claim in outcome.failed for claim in self._claims):
                 raise StoreUnavailable(f"this controller has lost its claim of host {self._host!r}")
@@ -255,21 +255,21 @@ class KnownStore:
             with self._noticing_loss():
                 await self._identify()
         else:
-            self._check(await self._known_identity(), await self._read(self._checked_keys))
+            self._verify_identity(await self._known_identity(), await self._read(self._checked_keys))
 
     async def _identify(self) -> None:
         """Check the store for the first time. If it may be followed and has no identity, give it one."""
         identity_key, mark_key = self._fence
         while self._identity_at == ABSENT:
-            found, different = await self.examine(self._store)
+            snapshot, different = await self.examine(self._store)
             if different is not None:
-                self._close(different)
-            at, mark = (found.items.get(key) for key in self._fence)
-            identity = identity_in(found) or StoreIdentity(id=str(uuid4()))
+                self._refuse_store(different)
+            at, mark = (snapshot.items.get(key) for key in self._fence)
+            identity = identity_in(snapshot) or StoreIdentity(id=str(uuid4()))
             missing = [] if mark is not None else [Put(mark_key, b"")]
             if at is None:
                 missing.append(Put(identity_key, encode(identity)))
-            outcome = await self._store.commit([as_read(found.items, identity_key)], missing)
+            outcome = await self._store.commit([as_read(snapshot.items, identity_key)], missing)
             if isinstance(outcome, Committed):
                 written = outcome.revision if mark is None else mark.revision
                 self.known = FollowedStore(
@@ -278,7 +278,7 @@ class KnownStore:
                 self._identity_at = outcome.revision if at is None else at.revision
                 self._on_written()
                 # Only now: an agent that is killed in between needs it again.
-                if (accepted := keys.accepted(self._host)) in found.items:
+                if (accepted := keys.accepted(self._host)) in snapshot.items:
                     await self._store.commit([], [Delete(accepted)])
 
     async def _read(self, keys: Sequence[str]) -> Snapshot:
@@ -286,7 +286,7 @@ class KnownStore:
             with self._noticing_loss(), self._timed("read"):
                 return await self._store.get(keys)
         except StoreReplaced:
-            self._close(StoreDifference("its file was removed or replaced"))
+            self._refuse_store(StoreDifference("its file was removed or replaced"))
             raise
 
     @contextmanager
@@ -304,18 +304,20 @@ class KnownStore:
             yield
         except CommitsLost:
             self._refuse_unknown()
-            self._close(StoreDifference("it has lost commits in a failover or a restore", is_rollback=True))
+            self._refuse_store(
+                StoreDifference("it has lost commits in a failover or a restore", is_rollback=True)
+            )
 
-    def _check(self, known: FollowedStore, found: Snapshot) -> None:
+    def _verify_identity(self, known: FollowedStore, found: Snapshot) -> None:
         """Compare what was `found` with what was `known` before. Raises StoreUnavailable."""
         self._refuse_unknown()
         if (different := difference(known, found)) is not None:
-            self._close(different)
+            self._refuse_store(different)
         self._identity_at = found.items[keys.STORE_IDENTITY].revision
         self._epoch = as_read(found.items, self._epoch.key)
-        self._note(found.revision)
+        self._note_revision(found.revision)
 
-    def _close(self, different: StoreDifference) -> None:
+    def _refuse_store(self, different: StoreDifference) -> None:
         self.difference = different
         log.error("unknown store, the flows of this host stay as they are", reason=self.refusal)
         self._on_closed(self.refusal)
@@ -326,7 +328,7 @@ class KnownStore:
         if self.difference is not None:
             raise StoreUnavailable(self.refusal)
 
-    def _note(self, revision: Revision, *, is_written: bool = False) -> None:
+    def _note_revision(self, revision: Revision, *, is_written: bool = False) -> None:
         assert self.known is not None
         seen = max(self.known.seen, revision)
         written = max(self.known.written, revision) if is_written else self.known.written

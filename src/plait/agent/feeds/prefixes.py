@@ -92,7 +92,7 @@ class PrefixFollower:
                 self._wake.clear()
                 are_ports = all(isinstance(source, PortsSource) for source in self._fresh.values())
                 led = self._engine.view.leads
-                changes = self._released()
+                changes = self._released_changes()
                 self._engine.change(changes)
                 if changes and are_ports and led == self._engine.view.leads and self._is_settled():
                     continue
@@ -134,7 +134,7 @@ class PrefixFollower:
         self._later = None
         self.recompute()
 
-    def _released(self) -> list[Change]:
+    def _released_changes(self) -> list[Change]:
         """Return the changes that the updated sources release. Those that still wait are polled next time."""
         fresh = sorted(self._fresh.values(), key=lambda source: source.rank)
         changes = [change for source in fresh for change in source.release(self._loader.is_complete)]
@@ -160,7 +160,7 @@ class PrefixFollower:
                 following = self._follow_source(source, first.get(source.prefix))
                 self._tasks[source.name] = tasks.create_task(following, name=source.name)
             if left := self._sources.keys() - wanted:
-                self._leave(left)
+                self._drop_sources(left)
 
     def _reader_of(self, sources: Iterable[Source]) -> ReadSnapshots:
         """Return the quicker way to read for networks and groups that are new to a complete view."""
@@ -169,7 +169,7 @@ class PrefixFollower:
         )
         return self._read_additions if are_objects and self._engine.gate.is_open else self._store.snapshots
 
-    def _leave(self, names: set[str]) -> None:
+    def _drop_sources(self, names: set[str]) -> None:
         left = [self._sources.pop(name) for name in sorted(names)]
         for source in left:
             if (task := self._tasks.pop(source.name, None)) is not None:
@@ -195,27 +195,27 @@ class PrefixFollower:
                     case Full(_, items):
                         if store is self._store:
                             self._on_store("")
-                        await self._take(source, items, is_full=True)
+                        await self._apply_items(source, items, is_full=True)
                     case Changes(_, changes):
                         changed = {change.key: change.value for change in changes}
-                        await self._take(source, changed, is_full=False)
+                        await self._apply_items(source, changed, is_full=False)
                     case Unavailable(reason):
                         self._on_store(reason)
                     case Available():
                         self._on_store("")
 
-    async def _take(self, source: Source, items: Items, *, is_full: bool) -> None:
+    async def _apply_items(self, source: Source, items: Items, *, is_full: bool) -> None:
         named = {key.removeprefix(source.prefix): value for key, value in items.items()}
         rests: Items = named
         if isinstance(source, PortsSource) and source.name not in self._replicated:
-            rests = await self._checked(source, named, is_full=is_full)
+            rests = await self._verified_items(source, named, is_full=is_full)
         # A cancelled task may still hold changes.
         if self._sources.get(source.name) is source:
             source.take(rests, is_full=is_full)
             self._fresh[source.name] = source
             self._wake.set()
 
-    async def _checked(self, source: PortsSource, items: Items, *, is_full: bool) -> Items:
+    async def _verified_items(self, source: PortsSource, items: Items, *, is_full: bool) -> Items:
         has_failed = False
         async for _ in Retry():
             try:

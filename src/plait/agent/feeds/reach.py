@@ -58,7 +58,7 @@ class ReachFeed(Part):
         self._in_sync: set[str] = set()
         self._excused: set[str] = set()
         """Networks that will be in sync late: their endpoints enter the view at once."""
-        self._portion: list[Change] = []
+        self._batch: list[Change] = []
         self._complete: list[str] = []
         self._bursts = Bursts()
         self._live = asyncio.Event()
@@ -68,13 +68,13 @@ class ReachFeed(Part):
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._listen(), name="reach events")
-            tasks.create_task(self._take_in_live(), name="reach taken in")
+            tasks.create_task(self._follow_plane(), name="reach events")
+            tasks.create_task(self._apply_live_events(), name="reach taken in")
 
     async def complete(self, network: str) -> None:
         """Return once the view has all of a network's endpoints that the planes can announce now."""
         while not self._is_live(network) or reach_of(network) in self._complete:
-            if self._is_asked(network) and not self.follows(network):
+            if self._is_on_demand(network) and not self.follows(network):
                 return
             self._taken_in.clear()
             await self._taken_in.wait()
@@ -87,18 +87,18 @@ class ReachFeed(Part):
         """Whether the view has all endpoints of a network."""
         return network in self._in_sync and reach_of(network) not in self._complete
 
-    def _is_asked(self, network: str) -> bool:
+    def _is_on_demand(self, network: str) -> bool:
         return self._engine.view.get(OnDemandNetwork, network) is not None
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         if self._engine.view.count(OnDemandNetwork) and any(key.kind == "asking" for key in dirty):
             self._taken_in.set()
 
-    async def _listen(self) -> None:
+    async def _follow_plane(self) -> None:
         async for retry in Retry():
             self._announced.clear()
             self._in_sync.clear()
-            self._portion.clear()
+            self._batch.clear()
             self._complete.clear()
             self._excused.clear()
             self._remove_unfollowed()
@@ -106,13 +106,13 @@ class ReachFeed(Part):
                 async with aclosing(self._plane.events(self._interest)) as events:
                     async for event in events:
                         retry.succeeded()
-                        await self._take(event)
+                        await self._collect_event(event)
             except ReachUnavailable as error:
                 if retry.is_new(reason := str(error)):
                     log.warning("reach plane lost, keeping its endpoints", reason=reason)
                 self._go_on_without()
 
-    async def _take(self, event: ReachEvent) -> None:
+    async def _collect_event(self, event: ReachEvent) -> None:
         """Take in one event. Events of networks in sync are collected until the plane has no more at hand: so
         the records of one commit become one change. Events of other networks enter by portions, with turns
         for other tasks between them.
@@ -123,23 +123,23 @@ class ReachFeed(Part):
         match event:
             case Announced():
                 endpoint = event.endpoint
-                self._portion.append(Change(Endpoint, endpoint.port, endpoint))
+                self._batch.append(Change(Endpoint, endpoint.port, endpoint))
                 if endpoint.network not in self._in_sync:
                     self._announced.setdefault(endpoint.network, set()).add(endpoint.port)
                 self._note_event(endpoint.network)
             case Withdrawn(network, port):
-                self._portion.append(Change(Endpoint, port, None))
+                self._batch.append(Change(Endpoint, port, None))
                 if network not in self._in_sync:
                     self._announced.get(network, set()).discard(port)
                 self._note_event(network)
             case InSync(network):
-                self._portion += self._unannounced(network)
+                self._batch += self._unannounced(network)
                 self._in_sync.add(network)
                 self._complete.append(reach_of(network))
                 self._live.set()
             case Left(network):
-                self._take_in()
-                if not self._is_asked(network):
+                self._apply_collected()
+                if not self._is_on_demand(network):
                     self._engine.change([Change(Endpoint, port, None) for port in self._ports_of(network)])
                 self._in_sync.discard(network)
                 self._announced.pop(network, None)
@@ -147,11 +147,11 @@ class ReachFeed(Part):
                 self._engine.gate.drop(reach_of(network))
                 self.on_handover()
             case Covered(network, hosts) if network not in self._in_sync:
-                self._take_covered(network, hosts)
+                self._remove_withdrawn(network, hosts)
             case Away():
                 self._go_on_without()
-        if len(self._portion) >= PORTION:
-            self._take_in()
+        if len(self._batch) >= PORTION:
+            self._apply_collected()
             await asyncio.sleep(0)
 
     def _note_event(self, network: str) -> None:
@@ -162,27 +162,31 @@ class ReachFeed(Part):
     def _is_live(self, network: str) -> bool:
         return network in self._in_sync or network in self._excused
 
-    def _take_covered(self, network: str, hosts: frozenset[str]) -> None:
+    def _remove_withdrawn(self, network: str, hosts: frozenset[str]) -> None:
         """Remove the cached endpoints that `hosts` have withdrawn. Other planes can add only other hosts'."""
         view, announced = self._engine.view, self._announced.get(network, ())
         cached = (view.get(Endpoint, port) for port in self._ports_of(network) if port not in announced)
-        self._portion += [Change(Endpoint, each.port, None) for each in cached if each and each.host in hosts]
-        others = {each.name for each in view.all(LiveHost)} - {view.host}
+        self._batch += [
+            Change(Endpoint, endpoint.port, None)
+            for endpoint in cached
+            if endpoint and endpoint.host in hosts
+        ]
+        others = {host.name for host in view.all(LiveHost)} - {view.host}
         if self._engine.gate.is_open and others <= hosts:
-            self._excuse({network})
+            self._stop_awaiting({network})
         self._live.set()
 
     def _go_on_without(self) -> None:
         """Stop waiting for an unavailable plane, unless that would open the gate with an empty view."""
         if self._has_last_view or self._engine.gate.is_open:
-            self._excuse(self._interest.networks - self._in_sync)
+            self._stop_awaiting(self._interest.networks - self._in_sync)
 
-    def _excuse(self, networks: Set[str]) -> None:
+    def _stop_awaiting(self, networks: Set[str]) -> None:
         self._excused |= networks
         self._complete += map(reach_of, networks)
         self._live.set()
 
-    async def _take_in_live(self) -> None:
+    async def _apply_live_events(self) -> None:
         """Apply the collected events whenever the plane has none pending, or less often during a burst."""
         while True:
             await self._live.wait()
@@ -192,22 +196,22 @@ class ReachFeed(Part):
                     async with asyncio.timeout(DELAY_S):
                         await self._taken_in.wait()
                     continue  # A portion became full meanwhile.
-            self._take_in()
+            self._apply_collected()
 
     def _remove_unfollowed(self) -> None:
         """Remove endpoints that no plane will withdraw: those in networks that this host left while no plane
         was followed, or that the last run of this agent had no time to remove."""
         networks = self._interest.networks.union(
-            each.network for each in self._engine.view.all(OnDemandNetwork)
+            network.network for network in self._engine.view.all(OnDemandNetwork)
         )
         endpoints = self._engine.view.all(Endpoint)
         gone = [endpoint.port for endpoint in endpoints if endpoint.network not in networks]
         self._engine.change(Change(Endpoint, port, None) for port in gone)
 
-    def _take_in(self) -> None:
+    def _apply_collected(self) -> None:
         """Apply the collected changes, then report the complete networks to the gate."""
         self._live.clear()
-        portion, self._portion = self._portion, []
+        portion, self._batch = self._batch, []
         complete, self._complete = self._complete, []
         self._engine.change(portion)
         if complete:

@@ -75,7 +75,7 @@ class PortsSource(Source):
         else:
             gone = {id for id, value in items.items() if value is None}
         missing = [port for id in gone if (port := self._view.get(Port, id)) is not None]
-        return {**items, **await put_back(store, self.id, missing)} if missing else items
+        return {**items, **await restore_port_copies(store, self.id, missing)} if missing else items
 
     def release(self, is_complete: Callable[[str], bool]) -> list[Change]:
         last = {change.id: change for change in self._kept}
@@ -114,7 +114,9 @@ class ExternalSource(Source):
         uplinks = self._view.get(Uplinks, "")
         segments = () if uplinks is None else uplinks.ofports
         physicals = {physical_of(name) for name, _ in segments}.union(besides)
-        known = {(physical_of(on), each.id) for each in self._view.all(Network) for on in each.segments}
+        known = {
+            (physical_of(on), network.id) for network in self._view.all(Network) for on in network.segments
+        }
         networks = {each.partition("/")[::2] for each in self.index()} if self.is_read else known
         return sorted({network for physical, network in networks if physical in physicals})
 
@@ -123,24 +125,24 @@ AGENT_SOURCES = (
     *flow_sources(),
     PortsSource,
     ExternalSource,
-    *(each for each in FEATURE_SOURCES if not each.has_flows),
+    *(source for source in FEATURE_SOURCES if not source.has_flows),
 )
 
 
-async def put_back(store: Store, host: str, missing: Collection[Port]) -> dict[str, bytes]:
+async def restore_port_copies(store: Store, host: str, missing: Collection[Port]) -> dict[str, bytes]:
     """Write the copies of ports that are still on `host` again, and return their records by port id.
 
     Raises StoreError. Reads once for `_TOGETHER` ports, and writes only where something is wrong.
     """
-    found: dict[str, bytes] = {}
+    records: dict[str, bytes] = {}
     for ports in portions(list(missing), _TOGETHER):
-        found |= await _put_back(store, host, ports)
-    if found:
-        log.warning("ports were removed from this host by another tool, put back", ports=len(found))
-    return found
+        records |= await _restore_port_copies(store, host, ports)
+    if records:
+        log.warning("ports were removed from this host by another tool, put back", ports=len(records))
+    return records
 
 
-async def _put_back(store: Store, host: str, ports: Iterable[Port]) -> dict[str, bytes]:
+async def _restore_port_copies(store: Store, host: str, ports: Iterable[Port]) -> dict[str, bytes]:
     named = {port.id: (keys.port(port.network, port.id), keys.bound(host, port.id)) for port in ports}
     while True:
         existing = (await store.get([key for both in named.values() for key in both])).items

@@ -78,14 +78,14 @@ class StoreAcceptance(Part):
         lease = self._lease = self._lease or LeaseKeeper(store, LEASE_TTL_S)
         lease.store = store
         try:
-            found, different = await self._known.examine(store)
+            snapshot, different = await self._known.examine(store)
             # Other clients may by now have written as many revisions as were lost.
             different = self._rollback or different
             if different is None:
                 await lease.release()
                 return True
-            if found.revision:
-                await self._declare(store, lease, found, different)
+            if snapshot.revision:
+                await self._record_refusal(store, lease, snapshot, different)
             self._rollback = None
         except StoreError as error:
             log.debug("the store can't be looked at, trying again", reason=str(error))
@@ -97,7 +97,7 @@ class StoreAcceptance(Part):
     def _known_id(self) -> str | None:
         return None if self._known.known is None else self._known.known.id
 
-    async def _declare(
+    async def _record_refusal(
         self, store: Store, lease: LeaseKeeper, found: Snapshot, different: StoreDifference
     ) -> None:
         identity = identity_in(found)
@@ -112,7 +112,7 @@ class StoreAcceptance(Part):
             host=self._host,
             reason=different.reason,
             ports=len(lost),
-            doubled=await _doubled(store, lost),
+            doubled=await _conflicting_addresses(store, lost),
             is_by_seal=different.is_seal,
         )
         if held == self._declared:
@@ -124,10 +124,10 @@ class StoreAcceptance(Part):
         self._declared = held
 
 
-async def _doubled(store: Store, ports: Collection[Port]) -> tuple[str, ...]:
+async def _conflicting_addresses(store: Store, ports: Collection[Port]) -> tuple[str, ...]:
     """Return the addresses of `ports` whose claims in the store belong to other ports."""
     used = {
-        keys.address(each.subnet, each.address): (port, each) for port in ports for each in port.addresses
+        keys.address(fixed.subnet, fixed.address): (port, fixed) for port in ports for fixed in port.addresses
     }
     doubled = []
     for claim, owner in (await read_all(store, sorted(used))).items():

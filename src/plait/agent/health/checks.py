@@ -95,8 +95,8 @@ class HealthChecks(Part):
             while True:
                 self._wake.clear()
                 self._catch_up()
-                await self._begin(group)
-                await self._pause()
+                await self._start_due_checks(group)
+                await self._wait_until_due()
 
     # -- the backends to check
 
@@ -112,20 +112,22 @@ class HealthChecks(Part):
         view = self._engine.view
         for at in stale:
             lens, backends = Lens(view), view.members("backends of port", at)
-            wanted = {each.id: each for each in checked_at(lens, at)}
+            wanted = {checked.id: checked for checked in checked_at(lens, at)}
             self._readers.remember(at, lens.reads if backends else ())
             # A verdict from before a restart would keep other hosts from checking an address.
             stored = (health for id in backends if (health := view.get(BackendHealth, id)) is not None)
-            own = {each.id for each in stored if each.host == view.host and view.get(Port, at) is None}
-            for id in (self._by_port.pop(at, set()) | own) - wanted.keys():
+            own_ids = {
+                health.id for health in stored if health.host == view.host and view.get(Port, at) is None
+            }
+            for id in (self._by_port.pop(at, set()) | own_ids) - wanted.keys():
                 self._watched.pop(id, None)
                 self._verdicts.remove(id)
-            for each in wanted.values():
-                self._watch(each)
+            for checked in wanted.values():
+                self._watch_backend(checked)
             if wanted:
                 self._by_port[at] = set(wanted)
 
-    def _watch(self, checked: CheckedBackend) -> None:
+    def _watch_backend(self, checked: CheckedBackend) -> None:
         before = self._watched.get(checked.id)
         if before is not None and before.checked.check == checked.check:
             before.checked = checked
@@ -151,27 +153,27 @@ class HealthChecks(Part):
 
     def _due(self, now: float) -> Iterator[_WatchedBackend]:
         while self._queue and self._queue[0][0] <= now and self._under_way < AT_ONCE:
-            _, _, each = heappop(self._queue)
-            if self._watched.get(each.checked.id) is not each:
+            _, _, watched = heappop(self._queue)
+            if self._watched.get(watched.checked.id) is not watched:
                 continue  # The backend is removed, or has another check now.
-            if self._is_reached(each.checked):
-                each.course.begin(now)
+            if self._is_reached(watched.checked):
+                watched.course.begin(now)
                 self._under_way += 1
-                yield each
+                yield watched
             else:
-                each.course.next_at = now + NOT_READY_S
-                self._enqueue(each)
+                watched.course.next_at = now + NOT_READY_S
+                self._enqueue(watched)
 
-    async def _pause(self) -> None:
+    async def _wait_until_due(self) -> None:
         """Wait until the next check is due, or something has changed."""
         until = self._queue[0][0] if self._queue and self._under_way < AT_ONCE else None
         with suppress(TimeoutError):
             async with asyncio.timeout_at(until):
                 await self._wake.wait()
 
-    async def _begin(self, group: asyncio.TaskGroup) -> None:
+    async def _start_due_checks(self, group: asyncio.TaskGroup) -> None:
         due = list(self._due(self._clock()))
-        probes = [probe for each in due for probe in each.checked.probes]
+        probes = [probe for watched in due for probe in watched.checked.probes]
         if not due:
             return
         try:
@@ -181,20 +183,20 @@ class HealthChecks(Part):
             log.warning("health can't be checked, trying again", reason=str(error))
             self._engine.faults.set("health checks", fault_kinds.BACKENDS_UNCHECKED(error=error))
             sockets = iter([None] * len(probes))
-        for each in due:
-            asking = [ask(probe, next(sockets)) for probe in each.checked.probes]
-            group.create_task(self._check(each, asking, self._path()))
+        for watched in due:
+            asking = [ask(probe, next(sockets)) for probe in watched.checked.probes]
+            group.create_task(self._check_backend(watched, asking, self._path_identity()))
 
     # -- results
 
-    async def _check(
+    async def _check_backend(
         self,
         watched: _WatchedBackend,
         asking: Sequence[Coroutine[Any, Any, ProbeResult]],
         path: tuple[object, int],
     ) -> None:
         checked = watched.checked
-        finding, reason = _together(checked.probes, await asyncio.gather(*asking))
+        finding, reason = _combine_results(checked.probes, await asyncio.gather(*asking))
         is_whole = True
         if finding is Finding.BAD and watched.course.is_alive is not False:
             # Check the namespace before blaming a backend: damage may not have been noticed yet.
@@ -202,7 +204,7 @@ class HealthChecks(Part):
         self._under_way -= 1
         self._enqueue(watched)
         self._wake.set()
-        is_led_there = is_whole and self._path() == path and self._is_reached(checked)
+        is_led_there = is_whole and self._path_identity() == path and self._is_reached(checked)
         if finding is not Finding.GOOD and not is_led_there:
             return
         is_current = self._watched.get(checked.id) is watched and watched.checked == checked
@@ -221,7 +223,7 @@ class HealthChecks(Part):
             )
         )
 
-    def _path(self) -> tuple[object, int]:
+    def _path_identity(self) -> tuple[object, int]:
         """Return a value that identifies the checks' path, and changes with a restart or a repair."""
         return self._switch.connection, self._place.repairs
 
@@ -230,12 +232,12 @@ class HealthChecks(Part):
         if not checked.probes or self._switch.connection is None:
             return False
         view = self._engine.view
-        stations = (each.id for each in checked.owners if each.kind == "station")
+        stations = (owner.id for owner in checked.owners if owner.kind == "station")
         are_plugged_in = all(view.get(Attachment, id) is not None for id in stations)
         return are_plugged_in and all(map(self._engine.has_flows_of, checked.owners))
 
 
-def _together(probes: Sequence[HealthProbe], answers: list[ProbeResult]) -> ProbeResult:
+def _combine_results(probes: Sequence[HealthProbe], answers: list[ProbeResult]) -> ProbeResult:
     """Combine the results of both IP versions: healthy if all are, unknown if one can't be checked."""
     good = [probe for probe, (finding, _) in zip(probes, answers, strict=True) if finding is Finding.GOOD]
     for worst in (Finding.BAD, Finding.UNKNOWN, Finding.SILENT):
@@ -313,14 +315,16 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
         return _Keys.of(id, self._engine.view.host)
 
     def _due(self, id: str, record: BackendHealth | None, found: Mapping[str, Item]) -> Write | None:
-        place = self._depends_on(id)
-        stored = _decoded(found.get(place.health))
-        is_ours = place.backend in found and (place.bound in found or _is_address(found[place.backend]))
+        verdict_keys = self._depends_on(id)
+        stored = _decode_health(found.get(verdict_keys.health))
+        is_ours = verdict_keys.backend in found and (
+            verdict_keys.bound in found or _is_address(found[verdict_keys.backend])
+        )
         if record is not None:
-            return Put(place.health, codec.encode(record)) if is_ours and stored != record else None
+            return Put(verdict_keys.health, codec.encode(record)) if is_ours and stored != record else None
         is_by_us = stored is not None and stored.host == self._engine.view.host
-        is_left = is_ours or place.backend not in found
-        return Delete(place.health) if is_by_us and is_left else None
+        is_left = is_ours or verdict_keys.backend not in found
+        return Delete(verdict_keys.health) if is_by_us and is_left else None
 
     def _settled(self, id: str, record: BackendHealth | None, write: Write | None) -> None:
         if write is not None and record is not None:
@@ -342,10 +346,10 @@ class _Keys(NamedTuple):
 
 
 def _is_address(item: Item) -> bool:
-    return any(each.port is None for each in readable(Backend, {"": item}))
+    return any(backend.port is None for backend in readable(Backend, {"": item}))
 
 
-def _decoded(item: Item | None) -> BackendHealth | None:
+def _decode_health(item: Item | None) -> BackendHealth | None:
     """Return the stored record; None if there is none, or if it can't be read."""
     try:
         return None if item is None else codec.decode(BackendHealth, item.value)

@@ -59,9 +59,9 @@ class Echoes(Part):
         answered = self._open_rounds[this] = set()
         try:
             with suppress(SwitchUnavailable, SwitchRefused):
-                await self._send(switch, hosts)
+                await self._send_echoes(switch, hosts)
                 await asyncio.sleep(ends_at - clock())
-                return answered & {each.name for each in hosts}
+                return answered & {host.name for host in hosts}
             return None
         finally:
             del self._open_rounds[this]
@@ -78,11 +78,13 @@ class Echoes(Part):
                 rounds -= 1
         return False
 
-    async def _send(self, switch: OpenFlowConnection, hosts: Collection[LiveHost]) -> None:
+    async def _send_echoes(self, switch: OpenFlowConnection, hosts: Collection[LiveHost]) -> None:
         """Send an echo to each host, by the first transport that both have."""
         lens = Lens(self._view)
         for host in hosts:
-            tunnels = (lens.tunnel_to(host, each) for each in Transport if each in host.transports)
+            tunnels = (
+                lens.tunnel_to(host, transport) for transport in Transport if transport in host.transports
+            )
             if (tunnel := next(filter(None, tunnels), None)) is not None:
                 await switch.packet_out(encode_echo(host.name), way_to(host.vtep, tunnel))
         await switch.barrier()
@@ -105,7 +107,7 @@ def answer_probe(frame: bytes, view: View, *, now: float) -> Onward | None:
     asker = view.get(LiveHost, probe.host)
     if probe.is_answer or asker is None:
         return None
-    transport = next((each for each in asker.transports if each == probe.answer_by), None)
+    transport = next((transport for transport in asker.transports if transport == probe.answer_by), None)
     tunnel = None if transport is None else Lens(view).tunnel_to(asker, transport)
     if tunnel is None:
         return None

@@ -80,7 +80,7 @@ class FollowedHosts(Part):
 
     def leased(self) -> list[LiveHost]:
         """Return the hosts that have a record in the store, and are not unreachable."""
-        return [each for name, each in self._losses.records.items() if not self._losses.lost_by(name)]
+        return [record for name, record in self._losses.records.items() if not self._losses.lost_by(name)]
 
     def _note_losses(self, losses: HostReachability, touched: Set[str]) -> None:
         self._losses = losses
@@ -108,7 +108,7 @@ class HostProbes(Part):
         self._losses = losses
         self._is_ring_stale = True
         self._log_verdicts(touched)
-        self._report()
+        self._report_silent_hosts()
 
     async def run(self) -> None:
         """Run for ever."""
@@ -120,11 +120,11 @@ class HostProbes(Part):
             probed = self._silences.probed.values()
             answered = await self._echoes.round(probed) if probed else None
             is_urgent = answered is not None and self._silences.end_round(answered)
-            self._report()
+            self._report_silent_hosts()
             if not is_urgent:
                 await asyncio.sleep(REST_S)
 
-    def _report(self) -> None:
+    def _report_silent_hosts(self) -> None:
         misses, denies = self._silences.missed, self._losses.missed_by(self._echoes.here)
         if (misses, denies) == self._testimony:
             return

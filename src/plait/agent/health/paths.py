@@ -80,7 +80,7 @@ class PathProbes(Part):
         """Run for ever."""
         await self._engine.gate.opened()
         while True:
-            await self._round()
+            await self._send_round()
             await asyncio.sleep(ROUND_S)
             self._engine.faults.replace("paths", self._problems())
             if not self._probes.suspects or self._probes.suspects == self._probes.silent:
@@ -90,8 +90,8 @@ class PathProbes(Part):
         if any(key.kind in ("host", "network", "room", "tunnels") for key in dirty):
             self._plan = None
 
-    async def _round(self) -> None:
-        switch, frames = self._switch.connection, dict(self._frames())
+    async def _send_round(self) -> None:
+        switch, frames = self._switch.connection, dict(self._echo_frames())
         if switch is not None:
             self._probes.sent(frames)
             with suppress(SwitchUnavailable, SwitchRefused):
@@ -103,30 +103,30 @@ class PathProbes(Part):
                 return
         self._probes.sent(())
 
-    def _frames(self) -> Iterator[tuple[_Echo, bytes]]:
+    def _echo_frames(self) -> Iterator[tuple[_Echo, bytes]]:
         """Yield the echoes of this round, each with the actions that send it."""
         view = self._engine.view
-        ring, others, sizes = self._plan = self._plan or self._planned()
-        suspects = list(dict.fromkeys(each.host for each in self._probes.suspects))[:MAX_SUSPECTS]
+        ring, others, sizes = self._plan = self._plan or self._plan_rounds()
+        suspects = list(dict.fromkeys(echo.host for echo in self._probes.suspects))[:MAX_SUSPECTS]
         self._turn += 1
         in_turn = [others[self._turn % len(others)]] if others else []
         for host in filter(None, (view.get(LiveHost, name) for name in {*ring, *suspects, *in_turn})):
-            for transport in (each for each in sizes if each in host.transports):
+            for transport in (transport for transport in sizes if transport in host.transports):
                 if (tunnel := Lens(view).tunnel_to(host, transport)) is not None:
                     for size_bytes in (MIN_BYTES, sizes[transport]):
                         yield _Echo(host.name, transport, size_bytes), way_to(host.vtep, tunnel)
 
-    def _planned(self) -> tuple[list[str], list[str], dict[Transport, int]]:
+    def _plan_rounds(self) -> tuple[list[str], list[str], dict[Transport, int]]:
         """Return the hosts of the ring, those that take turns, and the largest packet of each transport."""
         view = self._engine.view
         here = view.get(LiveHost, view.host)
         if here is None:
             return [], [], {}
-        hosts = [each for each in view.all(LiveHost) if RETURNS_ECHOES in each.abilities]
+        hosts = [host for host in view.all(LiveHost) if RETURNS_ECHOES in host.abilities]
         ring = next_on_ring(view.host, hosts, ability=RETURNS_ECHOES)
-        others = [] if here.encryption else sorted({each.name for each in hosts} - {*ring, view.host})
+        others = [] if here.encryption else sorted({host.name for host in hosts} - {*ring, view.host})
         sizes: dict[Transport, int] = {}
-        for network in (each for each in view.all(Network) if each.physical is None):
+        for network in (network for network in view.all(Network) if network.physical is None):
             size_bytes = min(view.tunnel_mtu_bytes(network) or MIN_BYTES, MAX_BYTES)
             sizes[network.transport] = max(size_bytes, sizes.get(network.transport, MIN_BYTES))
         if not sizes and not view.count(Port):
@@ -167,11 +167,11 @@ class UnheardHosts(Part):
         view, faults = self._engine.view, self._engine.faults
         while True:
             members = (await self._inspect())["members"]
-            known = {each.name for each in self._leased() if each.public_key}
-            heard = {each["name"] for each in members if each["state"] != "dead"}
+            known = {host.name for host in self._leased() if host.public_key}
+            heard = {member["name"] for member in members if member["state"] != "dead"}
             self._unheard.sent(known - heard - {view.host} if members else ())
             silent = sorted(self._unheard.silent)
-            faults.replace("gossip", (faults.problem(self._fault, peer=each) for each in silent))
+            faults.replace("gossip", (faults.problem(self._fault, peer=host) for host in silent))
             await asyncio.sleep(GOSSIP_ROUND_S)
 
 
@@ -218,7 +218,7 @@ class GatewayProbes(Part):
         """Run for ever."""
         await self._engine.gate.opened()
         while True:
-            probes = dict(self._wanted()) if self._switch.connection is not None else {}
+            probes = dict(self._wanted_probes()) if self._switch.connection is not None else {}
             self._probes.sent(probes)
             macs, self._macs = self._macs, {}
             for gateway, probe in probes.items():
@@ -226,22 +226,24 @@ class GatewayProbes(Part):
                 await self._switch.put_out(frame, output(probe.uplink))
             await asyncio.sleep(GATEWAY_ROUND_S)
             silent = self._probes.silent
-            self._engine.faults.replace("gateways", (self._problem(each, probes[each]) for each in silent))
+            self._engine.faults.replace(
+                "gateways", (self._problem(gateway, probes[gateway]) for gateway in silent)
+            )
             if self._probes.suspects == silent:
                 await asyncio.sleep(GATEWAY_REST_S - GATEWAY_ROUND_S)
 
-    def _wanted(self) -> Iterator[tuple[_Gateway, _GatewayProbe]]:
+    def _wanted_probes(self) -> Iterator[tuple[_Gateway, _GatewayProbe]]:
         view = self._engine.view
         lens = Lens(view)
-        for exit in (each for each in view.all(HostSnatAddresses) if each.host == view.host):
+        for exit in (snat for snat in view.all(HostSnatAddresses) if snat.host == view.host):
             network = lens.network(exit.network)
             if network is None or is_host_uplink(network) or not network.enabled:
                 continue
-            for own in exit.addresses:
-                subnet, uplink = view.get(Subnet, own.subnet), lens.uplink(network)
-                is_withheld = view.get(WithheldAddress, f"{network.id}/{own.address}") is not None
+            for snat in exit.addresses:
+                subnet, uplink = view.get(Subnet, snat.subnet), lens.uplink(network)
+                is_withheld = view.get(WithheldAddress, f"{network.id}/{snat.address}") is not None
                 if subnet is not None and subnet.gateway and uplink is not None and not is_withheld:
-                    probe = _GatewayProbe(network.name, Sender(exit.mac, own.address), uplink)
+                    probe = _GatewayProbe(network.name, Sender(exit.mac, snat.address), uplink)
                     yield _Gateway(network.vni, subnet.gateway), probe
 
     def _problem(self, gateway: _Gateway, probe: _GatewayProbe) -> Problem:

@@ -84,14 +84,14 @@ def open_socket(source: str, kind: socket.SocketKind) -> socket.socket | None:
                 opened.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         else:
             opened.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
-        opened.bind(_bound(source))
+        opened.bind(_bind_address(source))
     except OSError:
         opened.close()
         return None
     return opened
 
 
-def _bound(source: str) -> tuple[str, int] | tuple[str, int, int, int]:
+def _bind_address(source: str) -> tuple[str, int] | tuple[str, int, int, int]:
     is_link_local = source.startswith("fe80:")
     return (source, 0, 0, socket.if_nametoindex(INNER)) if is_link_local else (source, 0)
 
@@ -105,9 +105,9 @@ async def ask(probe: HealthProbe, by: socket.socket | None) -> ProbeResult:
             async with asyncio.timeout(probe.timeout_s):
                 match probe.check:
                     case Check.UDP:
-                        return await _datagram(probe, by)
+                        return await _check_udp(probe, by)
                     case Check.HTTP:
-                        return await _http(probe, by)
+                        return await _check_http(probe, by)
                     case Check.TCP:
                         await asyncio.get_running_loop().sock_connect(by, (probe.alias, probe.port))
                         return Finding.GOOD, ""
@@ -134,7 +134,7 @@ def _is_connected(connecting: socket.socket) -> bool:
     return True
 
 
-async def _datagram(probe: HealthProbe, by: socket.socket) -> ProbeResult:
+async def _check_udp(probe: HealthProbe, by: socket.socket) -> ProbeResult:
     """Send an empty datagram: the listening program need not understand it."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendto(by, b"", (probe.alias, probe.port))
@@ -142,7 +142,7 @@ async def _datagram(probe: HealthProbe, by: socket.socket) -> ProbeResult:
     return Finding.GOOD, ""
 
 
-async def _http(probe: HealthProbe, by: socket.socket) -> ProbeResult:
+async def _check_http(probe: HealthProbe, by: socket.socket) -> ProbeResult:
     loop = asyncio.get_running_loop()
     await loop.sock_connect(by, (probe.alias, probe.port))
     await loop.sock_sendall(by, encode_request(probe.address, probe.port, probe.path))
@@ -179,11 +179,11 @@ class CheckedBackend(msgspec.Struct, frozen=True):
 
 def checked_at(lens: Lens, at: str) -> tuple[CheckedBackend, ...]:
     """Return this host's checks of a port or of addresses (`Backend.at`), one for each backend; sorted."""
-    found = (_checked(lens, backend) for backend in lens.backends_at(at))
-    return tuple(each for each in found if each is not None)
+    checks = (_checked_backend(lens, backend) for backend in lens.backends_at(at))
+    return tuple(checked for checked in checks if checked is not None)
 
 
-def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
+def _checked_backend(lens: Lens, backend: Backend) -> CheckedBackend | None:
     if backend.port is not None and lens.port(backend.port) is None:
         return None
     service = lens.service(backend.service)
@@ -194,26 +194,26 @@ def _checked(lens: Lens, backend: Backend) -> CheckedBackend | None:
         # A check that failed during the container's start would count for an interval after it is healthy.
         return None
     addresses = backend.checked_addresses(service) if lens.host_services() is not None else ()
-    paths = [path for each in addresses if (path := _path(lens, service, backend, each)) is not None]
+    paths = [path for address in addresses if (path := _path_to(lens, service, backend, address)) is not None]
     if backend.port is None and not (paths and _is_ours(lens, backend, paths, addresses)):
         return None
     statuses = check.statuses if isinstance(check, BackendCheck) else ()
     probes = (
         HealthProbe(
             check.check,
-            each.alias,
-            each.source,
-            each.address,
+            path.alias,
+            path.source,
+            path.address,
             port,
             check.path,
             check.timeout_ms / 1000,
             statuses,
         )
-        for each in paths
+        for path in paths
     )
     owners = (
         Key("backends of port", backend.at),
-        *(Key("station", each.port) for each in paths if each.port),
+        *(Key("station", path.port) for path in paths if path.port),
     )
     return CheckedBackend(service.id, backend.key, check, tuple(probes), owners)
 
@@ -228,7 +228,7 @@ class _Path(NamedTuple):
     is_shared: bool = False
 
 
-def _path(lens: Lens, service: Service, backend: Backend, address: str) -> _Path | None:
+def _path_to(lens: Lens, service: Service, backend: Backend, address: str) -> _Path | None:
     endpoint = checked_holder(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
     if endpoint is not None and endpoint.ofport is not None:
         alias, network = dict(aliases(endpoint)).get(address), lens.network(endpoint.network)
@@ -246,7 +246,7 @@ def _path(lens: Lens, service: Service, backend: Backend, address: str) -> _Path
 
 def _is_ours(lens: Lens, backend: Backend, paths: Sequence[_Path], addresses: Sequence[str]) -> bool:
     """Whether this host checks a backend by address: of several that could, the first by name does."""
-    if len(paths) == len(addresses) and not any(each.is_shared for each in paths):
+    if len(paths) == len(addresses) and not any(path.is_shared for path in paths):
         return True
     health = health_of_address(lens, backend)
     return health is None or health.host >= lens.here_is() or lens.is_unattended(health.host)

@@ -60,16 +60,16 @@ class PublishedListeners(Part):
         """Read the listeners once. `now` is in monotonic seconds."""
         ports = dict(self._containers())
         self._started_at = {each: self._started_at.get(each, now) for each in ports}
-        published = self._published(ports)
-        found = await asyncio.to_thread(_read, published) if published else {}
+        published = self._publications_of(ports)
+        by_container = await asyncio.to_thread(_read_listeners, published) if published else {}
         problems, has_listened = {}, set()
-        for container, listeners in found.items():
-            for each, is_served in _served(published[container], listeners):
-                key = container, each.id
+        for container, listeners in by_container.items():
+            for publication, is_served in _match_listeners(published[container], listeners):
+                key = container, publication.id
                 if is_served or key in self._has_listened:
                     has_listened.add(key)
                 if not is_served and (key in has_listened or now - self._started_at[container] >= START_S):
-                    problems[key] = _problem(each, ports[container], listeners)
+                    problems[key] = _problem(publication, ports[container], listeners)
         self._has_listened = has_listened
         self._closed.sent(problems)
         self._engine.faults.replace("published ports", (problems[key] for key in sorted(self._closed.silent)))
@@ -80,41 +80,53 @@ class PublishedListeners(Part):
             if port.namespace and port.enabled and (attachment := view.get(Attachment, port.id)):
                 yield _Container(port.id, port.namespace, attachment.ofport), port
 
-    def _published(self, containers: Collection[_Container]) -> dict[_Container, list[Publication]]:
-        by_port = {each.port: each for each in containers}
-        found: dict[_Container, list[Publication]] = {}
-        for each in self._engine.view.all(Publication) if by_port else ():
-            if each.port in by_port and each.protocol is Protocol.TCP and each.inside and not each.is_shared:
-                found.setdefault(by_port[each.port], []).append(each)
-        return found
+    def _publications_of(self, containers: Collection[_Container]) -> dict[_Container, list[Publication]]:
+        by_port = {container.port: container for container in containers}
+        by_container: dict[_Container, list[Publication]] = {}
+        for publication in self._engine.view.all(Publication) if by_port else ():
+            if (
+                publication.port in by_port
+                and publication.protocol is Protocol.TCP
+                and publication.inside
+                and not publication.is_shared
+            ):
+                by_container.setdefault(by_port[publication.port], []).append(publication)
+        return by_container
 
 
-def _read(published: Mapping[_Container, list[Publication]]) -> dict[_Container, frozenset[ListeningSocket]]:
-    found = {each: listeners_in(each.namespace, first.inside[0]) for each, (first, *_) in published.items()}
-    return {each: listeners for each, listeners in found.items() if listeners is not None}
+def _read_listeners(
+    published: Mapping[_Container, list[Publication]],
+) -> dict[_Container, frozenset[ListeningSocket]]:
+    by_container = {
+        container: listeners_in(container.namespace, first.inside[0])
+        for container, (first, *_) in published.items()
+    }
+    return {container: listeners for container, listeners in by_container.items() if listeners is not None}
 
 
-def _served(
+def _match_listeners(
     published: Collection[Publication], listeners: Collection[ListeningSocket]
 ) -> Iterator[tuple[Publication, bool]]:
     """Yield each published port, and whether a server listens for it at one of its addresses.
 
     A port of a range counts as served if the container serves any of its published ports.
     """
-    targets = {each.target_port for each in published}
-    inside = {address for each in published for address in each.inside}
-    everywhere = {"::", "0.0.0.0"} if any(":" not in each for each in inside) else {"::"}
+    targets = {publication.target_port for publication in published}
+    inside = {address for publication in published for address in publication.inside}
+    everywhere = {"::", "0.0.0.0"} if any(":" not in address for address in inside) else {"::"}
     served = targets & {
-        each.port for each in listeners if each.address in inside or each.address in everywhere
+        listener.port
+        for listener in listeners
+        if listener.address in inside or listener.address in everywhere
     }
     ranges = (range(first, first + RANGE_PORTS) for first in (targets if served else ()))
     served = served.union(*(each for each in ranges if targets.issuperset(each)))
-    return ((each, each.target_port in served) for each in published)
+    return ((publication, publication.target_port in served) for publication in published)
 
 
 def _problem(publication: Publication, port: Port, listeners: Collection[ListeningSocket]) -> Problem:
     number, endpoint = publication.target_port, (*port.aliases, port.name)[0]
-    if bound := sorted(each.address for each in listeners if each.port == number):
+    if bound := sorted(listener.address for listener in listeners if listener.port == number):
         fault = fault_kinds.PUBLISHED_LOCAL(endpoint=endpoint, port=number, address=bound[0])
     else:
         fault = fault_kinds.PUBLISHED_CLOSED(endpoint=endpoint, port=number)

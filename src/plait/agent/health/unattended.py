@@ -92,7 +92,7 @@ class UnattendedHosts(Part):
                 last = self._leased.pop(name, None)
                 if last is not None and self._may_keep(last):
                     self._kept[name] = replace(last, is_unattended=True)
-                    self._new.put_nowait(partial(self._keep, self._kept[name]))
+                    self._new.put_nowait(partial(self._keep_while_answering, self._kept[name]))
                     return
             case Unavailable() if self._probes_cached:
                 for host in list(filter(self._may_keep, self._leased.values()))[:MAX_KEPT]:
@@ -116,7 +116,7 @@ class UnattendedHosts(Part):
         self._outlasting += 1
         try:
             if await self._echoes.answers(host, rounds=ROUNDS_AFTER_GOSSIP):
-                async with aclosing(self._answers(host, lambda: True)) as changes:
+                async with aclosing(self._liveness_changes(host, lambda: True)) as changes:
                     async for is_up in changes:
                         yield is_up
         finally:
@@ -128,28 +128,30 @@ class UnattendedHosts(Part):
     def _may_keep(self, host: LiveHost) -> bool:
         return len(self._kept) < MAX_KEPT and self._can_probe(host) and self._is_candidate(host)
 
-    async def _keep(self, host: LiveHost) -> None:
+    async def _keep_while_answering(self, host: LiveHost) -> None:
         is_up = True
-        async for is_up in self._answers(host, lambda: self._kept.get(host.name) is host):
+        async for is_up in self._liveness_changes(host, lambda: self._kept.get(host.name) is host):
             self._publish(HostUp(host) if is_up else HostDown(host.name))
         if self._kept.get(host.name) is host:
             del self._kept[host.name]
             if is_up:
                 self._publish(HostDown(host.name))
 
-    async def _answers(self, host: LiveHost, is_kept: Callable[[], bool]) -> AsyncGenerator[bool, None]:
+    async def _liveness_changes(
+        self, host: LiveHost, is_kept: Callable[[], bool]
+    ) -> AsyncGenerator[bool, None]:
         """Yield whether the host's switch answers, at each change, until one of rules 1 to 3 applies."""
         clock = asyncio.get_running_loop().time
         until = clock() + self._ttl_s
         is_up: bool | None = None  # Not known yet.
         for rests in count():
-            if clock() >= until or (rests % RESTS_PER_READ == 0 and await self._is_dismissed(host.name)):
+            if clock() >= until or (rests % RESTS_PER_READ == 0 and await self._has_left(host.name)):
                 return
             answers = await self._echoes.answers(host, rounds=1 if is_up is False else self._rounds)
             if not is_kept() or (is_up is None and not answers):
                 return
             if answers != is_up:
-                self._log(host, answers)
+                self._log_liveness(host, answers)
                 yield answers
             is_up = answers
             await asyncio.sleep(REST_S)
@@ -166,13 +168,13 @@ class UnattendedHosts(Part):
                 self._publish(HostUp(host) if is_up else HostDown(host.name))
             await asyncio.sleep(REST_S)
 
-    def _log(self, host: LiveHost, is_up: bool) -> None:
+    def _log_liveness(self, host: LiveHost, is_up: bool) -> None:
         if is_up:
             log.warning("the agent of a host is silent, keeping it while its switch answers", host=host.name)
         else:
             log.warning("the switch of an unattended host is silent, withdrawing it", host=host.name)
 
-    async def _is_dismissed(self, name: str) -> bool:
+    async def _has_left(self, name: str) -> bool:
         """Whether the host has left on purpose. False while the store is unavailable."""
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(READ_TIMEOUT_S):

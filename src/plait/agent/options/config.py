@@ -97,8 +97,8 @@ class Config(
         self.check_switch()
         self.check_services()
         self.check_encryption()
-        for each in FEATURE_OPTIONS:
-            each.check(self)
+        for options in FEATURE_OPTIONS:
+            options.check(self)
         self.check_cluster()
         self.check_metrics()
         self._check_udp_ports()
@@ -117,19 +117,21 @@ class Config(
         """The UDP ports of tunnels that are configured. Routers and racks know only the standard's."""
         configured = {Transport.VXLAN: self.vxlan_port, Transport.GENEVE: self.geneve_port}
         if Plane.EVPN in self.reach:
-            configured = {each: port or each.standard_port for each, port in configured.items()}
-        return {each: port for each, port in configured.items() if port is not None}
+            configured = {
+                transport: port or transport.standard_port for transport, port in configured.items()
+            }
+        return {transport: port for transport, port in configured.items() if port is not None}
 
     def _check_direct(self) -> None:
         link = self.link_of(self.host)
         if link is None:
             return
-        own = self.underlay_address
-        if own and any(span(each.prefix).covers(span(own)) for each in link.ranges):
+        address = self.underlay_address
+        if address and any(span(pool.prefix).covers(span(address)) for pool in link.ranges):
             raise ConfigError(
-                f"option direct_ranges contains the underlay address {own}: choose a range without it"
+                f"option direct_ranges contains the underlay address {address}: choose a range without it"
             )
-        if all(each.physical != self.direct_physical for each in self.bridge_mappings):
+        if all(mapping.physical != self.direct_physical for mapping in self.bridge_mappings):
             raise ConfigError(
                 f"option direct_ranges needs an uplink to {self.direct_physical!r}: add "
                 f"{self.direct_physical}:BRIDGE to bridge_mappings, or set direct_physical"
@@ -141,20 +143,26 @@ class Config(
             )
 
     def _check_udp_ports(self) -> None:
-        of = {f"{each}_port": port for each, port in self.tunnel_ports.items() if each in self.transports}
+        udp_ports = {
+            f"{transport}_port": port
+            for transport, port in self.tunnel_ports.items()
+            if transport in self.transports
+        }
         if Plane.GOSSIP in self.reach:
-            of["gossip_port"] = self.gossip_port
+            udp_ports["gossip_port"] = self.gossip_port
         if self.encryption is not Encryption.OFF:
-            of["mesh_port"] = self.mesh_port
-        for option, port in of.items():
-            same = next((other for other in of if other != option and of[other] == port), None)
+            udp_ports["mesh_port"] = self.mesh_port
+        for option, port in udp_ports.items():
+            same = next((other for other in udp_ports if other != option and udp_ports[other] == port), None)
             if same is not None:
                 raise ConfigError(f"options {option} and {same} are both {port}: change one of them")
 
 
 def check_names(found: Mapping[str, object], file: Path) -> None:
     """Raises ConfigError for a name in `file` that neither the agent nor another command reads."""
-    refuse_unknown(found, (*(one.name for one in declared(Config)), *OF_THE_COMMAND_LINE), file)
+    refuse_unknown(
+        found, (*(declaration.name for declaration in declared(Config)), *OF_THE_COMMAND_LINE), file
+    )
 
 
 def load(
@@ -173,7 +181,7 @@ def load(
         Config,
         flags=flags or {},
         environment=environment,
-        files=_files(file, environment),
+        files=_config_files(file, environment),
         facts={"hostname": socket.gethostname().partition(".")[0]},
         others=OF_THE_COMMAND_LINE,
     )
@@ -182,12 +190,16 @@ def load(
 def sources(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """Return the variable or file of each option that is set. Raises ConfigError."""
     given = given_values(
-        Config, flags={}, environment=environment, files=_files(None, environment), others=OF_THE_COMMAND_LINE
+        Config,
+        flags={},
+        environment=environment,
+        files=_config_files(None, environment),
+        others=OF_THE_COMMAND_LINE,
     )
     return {name: where.partition(" ")[2] for name, (_, where) in given.items()}
 
 
-def _files(file: Path | None, environment: Mapping[str, str]) -> list[Path]:
+def _config_files(file: Path | None, environment: Mapping[str, str]) -> list[Path]:
     if file is None and (named := environment.get(FILE_VARIABLE)):
         file = Path(named)
-    return [each for each in (DEFAULT_FILE, CLUSTER_FILE) if each.exists()] if file is None else [file]
+    return [path for path in (DEFAULT_FILE, CLUSTER_FILE) if path.exists()] if file is None else [file]

@@ -102,7 +102,7 @@ def resolve(
     `facts` are what defaults may name in braces besides other options; `others` are names in the file that
     another program reads.
     """
-    options = {one.name: one for one in declared(config)}
+    options = {declaration.name: declaration for declaration in declared(config)}
     given = given_values(config, flags=flags, environment=environment, files=files, others=others)
     values = {name: _parse(options[name], value, source) for name, (value, source) in given.items()}
     return config(**_with_defaults(options, values, facts))
@@ -117,12 +117,12 @@ def given_values(
     others: Collection[str],
 ) -> dict[str, tuple[Any, str]]:
     """Return the options that are set, as written, and where: "in FILE", "by --flag". Raises ConfigError."""
-    options = {one.name: one for one in declared(config)}
+    options = {declaration.name: declaration for declaration in declared(config)}
     given: dict[str, tuple[Any, str]] = {}
     for file in files:
-        found = read_toml(file)
-        refuse_unknown(found, (*options, *others), file)
-        for name, value in found.items():
+        in_file = read_toml(file)
+        refuse_unknown(in_file, (*options, *others), file)
+        for name, value in in_file.items():
             if name in options and (name not in given or not options[name].option.first_file_wins):
                 given[name] = (value, f"in {file}")
     given.update(_from_environment(environment, options))
@@ -139,7 +139,7 @@ def _declared(name: str, hint: Any, default: Any) -> Declared:
     alternatives = get_args(kind) if get_origin(kind) is not tuple else ()
     is_optional = type(None) in alternatives
     if is_optional:
-        (kind,) = (one for one in alternatives if one is not type(None))
+        (kind,) = (member for member in alternatives if member is not type(None))
     return Declared(name, kind, is_optional, default, option)
 
 
@@ -157,10 +157,10 @@ def read_toml(file: Path) -> dict[str, Any]:
             f"configuration file {file} is not UTF-8 in line {line}: save it as UTF-8"
         ) from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
-        raise ConfigError(f"configuration file {file} is not TOML: {error}{_typographic(text)}") from None
+        raise ConfigError(f"configuration file {file} is not TOML: {error}{_typography_hint(text)}") from None
 
 
-def _typographic(text: str) -> str:
+def _typography_hint(text: str) -> str:
     """Name the first character that a word processor put for a plain one, and the remedy; "" without any."""
     for number, line in enumerate(text.splitlines(), 1):
         for written, meant in _TYPOGRAPHIC.items():
@@ -185,19 +185,19 @@ def _from_environment(
     environment: Mapping[str, str], options: Mapping[str, Declared]
 ) -> dict[str, tuple[str, str]]:
     """Read the environment. Typos are refused, but orchestrators' variables with our prefix are ignored."""
-    by_variable = {one.variable: one for one in options.values()}
-    found: dict[str, tuple[str, str]] = {}
+    by_variable = {declaration.variable: declaration for declaration in options.values()}
+    given: dict[str, tuple[str, str]] = {}
     for variable, value in environment.items():
         if variable in by_variable:
-            found[by_variable[variable].name] = (value, f"by ${variable}")
+            given[by_variable[variable].name] = (value, f"by ${variable}")
         elif variable.startswith(ENVIRONMENT_PREFIX):
-            near = _nearest(variable, by_variable, 0.9)
+            near = _closest_name(variable, by_variable, 0.9)
             if near:
                 raise ConfigError(f"unknown option ${variable} in the environment: did you mean ${near}?")
-    return found
+    return given
 
 
-def _nearest(name: str, known: Collection[str], cutoff: float) -> str | None:
+def _closest_name(name: str, known: Collection[str], cutoff: float) -> str | None:
     # Imported late, because every command runs this module and few have a typo.
     from difflib import get_close_matches
 
@@ -205,48 +205,50 @@ def _nearest(name: str, known: Collection[str], cutoff: float) -> str | None:
 
 
 def _suggestion(name: str, options: Collection[str]) -> str:
-    near = _nearest(name.replace("-", "_"), options, 0.6)
+    near = _closest_name(name.replace("-", "_"), options, 0.6)
     return f": did you mean {near!r}?" if near else f": options are {', '.join(options)}"
 
 
 def _with_defaults(
     options: Mapping[str, Declared], values: Mapping[str, Any], facts: Mapping[str, str]
 ) -> dict[str, Any]:
-    complete = {name: values.get(name, one.default) for name, one in options.items()}
-    for name, one in options.items():
-        if name not in values and isinstance(one.default, str):
-            complete[name] = one.default.format_map({**facts, **complete})
+    complete = {name: values.get(name, declaration.default) for name, declaration in options.items()}
+    for name, declaration in options.items():
+        if name not in values and isinstance(declaration.default, str):
+            complete[name] = declaration.default.format_map({**facts, **complete})
     return complete
 
 
-def _parse(one: Declared, value: Any, source: str) -> Any:
+def _parse(declaration: Declared, value: Any, source: str) -> Any:
     """A value as it comes from TOML, a variable or a flag, in the option's type."""
-    if value == "" and one.is_optional:
+    if value == "" and declaration.is_optional:
         return None
     try:
-        if get_origin(one.kind) is not tuple:
-            return _scalar(one, one.kind, value)
+        if get_origin(declaration.kind) is not tuple:
+            return _parse_scalar(declaration, declaration.kind, value)
         parts = [part.strip() for part in value.split(",")] if isinstance(value, str) else value
-        if one.default == () and parts in ([], [""]):
+        if declaration.default == () and parts in ([], [""]):
             return ()
         if not isinstance(parts, list) or not parts:
             raise ValueError("a comma-separated list of names")
-        kind = get_args(one.kind)[0]
-        return tuple(dict.fromkeys(_scalar(one, kind, part) for part in parts))
+        kind = get_args(declaration.kind)[0]
+        return tuple(dict.fromkeys(_parse_scalar(declaration, kind, part) for part in parts))
     except ValueError as wanted:
-        shown = HIDDEN if one.option.is_secret else repr(value)
-        raise ConfigError(f"option {one.name} = {shown} ({source}) is wrong: it takes {wanted}") from None
+        shown = HIDDEN if declaration.option.is_secret else repr(value)
+        raise ConfigError(
+            f"option {declaration.name} = {shown} ({source}) is wrong: it takes {wanted}"
+        ) from None
 
 
-def _scalar(one: Declared, kind: Any, value: Any) -> Any:
+def _parse_scalar(declaration: Declared, kind: Any, value: Any) -> Any:
     """Parse one value. Raises ValueError with a description of the valid values."""
     if issubclass(kind, Enum):
         choice = value.strip().lower() if isinstance(value, str) else value
-        if choice not in one.choices:
-            raise ValueError(f"{', '.join(one.choices[:-1])} or {one.choices[-1]}")
+        if choice not in declaration.choices:
+            raise ValueError(f"{', '.join(declaration.choices[:-1])} or {declaration.choices[-1]}")
         return kind(choice)
     if kind in (int, float):
-        return _number(one, kind, value)
+        return _parse_number(declaration, kind, value)
     if kind is bool:
         if str(value).lower() not in ("true", "false"):
             raise ValueError("true or false")
@@ -256,16 +258,17 @@ def _scalar(one: Declared, kind: Any, value: Any) -> Any:
     return kind(value)
 
 
-def _number(one: Declared, kind: Any, value: Any) -> Any:
+def _parse_number(declaration: Declared, kind: Any, value: Any) -> Any:
     number = math.nan
     if isinstance(value, str):
         with suppress(ValueError):
             number = kind(value)
     elif isinstance(value, int | kind) and not isinstance(value, bool):
         number = kind(value)
-    if not one.option.low <= number <= one.option.high:
-        what = "a whole number" if kind is int else "a number"
-        raise ValueError(f"{what} from {one.option.low:g} to {one.option.high:g} ({one.option.unit})")
+    if not declaration.option.low <= number <= declaration.option.high:
+        expected = "a whole number" if kind is int else "a number"
+        option = declaration.option
+        raise ValueError(f"{expected} from {option.low:g} to {option.high:g} ({option.unit})")
     return number
 
 

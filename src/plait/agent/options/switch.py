@@ -168,10 +168,10 @@ class SwitchOptions:
                     f"option bridge_mappings: {mapping} names the agent's own bridge: name the bridge that "
                     "has the device"
                 )
-            for what in (f"physical network {mapping.physical!r}", f"bridge {mapping.bridge!r}"):
-                if (other := seen.setdefault(what, mapping)) is not mapping:
+            for label in (f"physical network {mapping.physical!r}", f"bridge {mapping.bridge!r}"):
+                if (other := seen.setdefault(label, mapping)) is not mapping:
                     raise ConfigError(
-                        f"option bridge_mappings: {other} and {mapping} both have {what}: remove one of them"
+                        f"option bridge_mappings: {other} and {mapping} both have {label}: remove one of them"
                     )
 
     @property

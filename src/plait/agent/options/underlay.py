@@ -76,8 +76,8 @@ class EncryptionOptions:
     def check_encryption(self) -> None:
         """Raises ConfigError."""
         try:
-            for each in self.advertised_addresses:
-                host_address(each, "option advertised_addresses:")
+            for address in self.advertised_addresses:
+                host_address(address, "option advertised_addresses:")
         except checks.Invalid as error:
             raise ConfigError(str(error)) from None
         try:
@@ -131,10 +131,10 @@ class DirectOptions:
         try:
             gateways = self._by_family("direct_gateways", self.direct_gateways)
             nats = self._by_family("direct_nat", self.direct_nat)
-            prefixes = [checks.prefix(each) for each in self.direct_ranges]
+            prefixes = [checks.prefix(prefix) for prefix in self.direct_ranges]
             ranges = tuple(
-                DirectRange(str(each), gateways.get(each.version, ""), nats.get(each.version, ""))
-                for each in prefixes
+                DirectRange(str(prefix), gateways.get(prefix.version, ""), nats.get(prefix.version, ""))
+                for prefix in prefixes
             )
             digest = blake2b(" ".join((host, *self.direct_ranges)).encode(), digest_size=5).digest()
             return DirectLink(self.direct_physical, f"02:{digest.hex(':')}", ranges) if ranges else None
@@ -143,17 +143,17 @@ class DirectOptions:
 
     def _by_family(self, option: str, addresses: tuple[str, ...]) -> dict[int, str]:
         """Return an option's addresses by their family, of which there is a range. Raises ConfigError."""
-        versions = {6 if ":" in each else 4 for each in self.direct_ranges}
-        found: dict[int, str] = {}
+        versions = {6 if ":" in prefix else 4 for prefix in self.direct_ranges}
+        by_family: dict[int, str] = {}
         for text in addresses:
             try:
                 address = checks.ip(text)
             except checks.Invalid as error:
                 raise ConfigError(f"option {option}: {error}") from None
-            if address.version not in versions - found.keys():
+            if address.version not in versions - by_family.keys():
                 raise ConfigError(
                     f"option {option}: {address} belongs to no range: name one address for each family of "
                     "direct_ranges"
                 )
-            found[address.version] = str(address)
-        return found
+            by_family[address.version] = str(address)
+        return by_family

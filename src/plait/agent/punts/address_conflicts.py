@@ -74,8 +74,8 @@ class AddressConflicts(Part):
     def receive(self, punted: Punted) -> None:
         """Check the sender of ARP or of an advertisement from the wire. Raises MalformedMessage."""
         sender = decode_sender(punted.frame)
-        networks = (each for each in self._engine.view.all(Network) if each.vni == punted.vni)
-        where = Where(next((each.id for each in networks), ""), sender.address)
+        networks = (network for network in self._engine.view.all(Network) if network.vni == punted.vni)
+        where = Where(next((network.id for network in networks), ""), sender.address)
         owner = self._owners.get(where)
         if owner is None or sender.mac == self._owned[owner][where]:
             return
@@ -91,15 +91,15 @@ class AddressConflicts(Part):
     async def run(self) -> None:
         """Run for ever."""
         await self._engine.gate.opened()
-        self._begin()
+        self._read_all_owners()
         while True:
             self._wake.clear()
-            await self._probe()
+            await self._send_due_probes()
             if not self._is_checked.is_set() and not any(self._probes.undecided()):
                 self._is_checked.set()
             await wait_until(self._wake, self._probes.next_deadline())
 
-    async def _probe(self) -> None:
+    async def _send_due_probes(self) -> None:
         """Send the probes that are due, and release the addresses whose probes got no answer."""
         now, view = monotonic(), self._engine.view
         probes, freed = [], []
@@ -124,21 +124,21 @@ class AddressConflicts(Part):
             return None
         return uplink_to(self._engine.view, id)
 
-    def _begin(self) -> None:
+    def _read_all_owners(self) -> None:
         view = self._engine.view
         owners = [
-            *(Key("exit", each.id) for each in view.all(HostSnatAddresses)),
-            *(Key("floating", each.id) for each in view.all(FloatingAddress)),
-            *(Key("router", each.id) for each in view.all(Router)),
-            *(Key("station", each.port) for each in view.all(Attachment)),
+            *(Key("exit", snat.id) for snat in view.all(HostSnatAddresses)),
+            *(Key("floating", floating.id) for floating in view.all(FloatingAddress)),
+            *(Key("router", router.id) for router in view.all(Router)),
+            *(Key("station", attachment.port) for attachment in view.all(Attachment)),
         ]
-        self._follow(owners)
+        self._refresh_owners(owners)
         self._has_begun = True
         unused = []
-        for each in view.all(WithheldAddress):
-            if (where := Where(each.network, each.address)) not in self._owners:
-                unused.append(Change(WithheldAddress, each.id, None))
-            elif each.holder is not None:
+        for withheld in view.all(WithheldAddress):
+            if (where := Where(withheld.network, withheld.address)) not in self._owners:
+                unused.append(Change(WithheldAddress, withheld.id, None))
+            elif withheld.holder is not None:
                 self._probes.conflict(where, monotonic())
         if unused:
             self._engine.change(unused)
@@ -147,9 +147,9 @@ class AddressConflicts(Part):
         if not self._has_begun:
             return
         owners = {key for key in dirty if key.kind in _OWNERS and self._may_be_here(key)}
-        new, gone = self._follow(owners.union(self._readers.of(dirty)))
-        changes = [Change(WithheldAddress, _id(each), WithheldAddress(*each)) for each in new]
-        changes += [Change(WithheldAddress, _id(each), None) for each in gone]
+        new, gone = self._refresh_owners(owners.union(self._readers.of(dirty)))
+        changes = [Change(WithheldAddress, _id(where), WithheldAddress(*where)) for where in new]
+        changes += [Change(WithheldAddress, _id(where), None) for where in gone]
         if changes:
             self._wake.set()
             self._engine.change(changes)
@@ -158,13 +158,13 @@ class AddressConflicts(Part):
         is_plugged_in = self._engine.view.get(Attachment, key.id) is not None
         return key.kind != "station" or key in self._readers or is_plugged_in
 
-    def _follow(self, owners: Iterable[Key]) -> tuple[list[Where], list[Where]]:
+    def _refresh_owners(self, owners: Iterable[Key]) -> tuple[list[Where], list[Where]]:
         """Read the addresses of these owners again; return those that are new here, and those that left."""
         before: set[Where] = set()
         after: dict[Where, Key] = {}
         for owner in owners:
             before.update(self._owned.pop(owner, ()))
-            if owned := self._read(owner):
+            if owned := self._addresses_of(owner):
                 self._owned[owner] = owned
                 after |= dict.fromkeys(owned, owner)
         new = [where for where in after if where not in self._owners]
@@ -177,10 +177,10 @@ class AddressConflicts(Part):
             self._probes.begin(where, monotonic())
         return new, gone
 
-    def _read(self, owner: Key) -> dict[Where, str]:
+    def _addresses_of(self, owner: Key) -> dict[Where, str]:
         """Return an owner's addresses here with their MACs, and note the records that they depend on."""
         lens = Lens(self._engine.view)
-        found = {
+        macs = {
             Where(id, address): mac
             for id, address, mac in _OWNERS[owner.kind](lens, owner.id)
             if (network := lens.network(id)) is not None
@@ -188,38 +188,43 @@ class AddressConflicts(Part):
             if network.enabled and lens.uplink(network) is not None
         }
         self._readers.remember(owner, lens.reads - {owner} if self._engine.view.is_owner(owner) else ())
-        return found
+        return macs
 
 
 def _id(where: Where) -> str:
     return f"{where.network}/{where.address}"
 
 
-def _of_exit(lens: Lens, id: str) -> _Addresses:
+def _snat_addresses(lens: Lens, id: str) -> _Addresses:
     exit = lens.exit(id.partition("/")[0])
     if exit is not None and exit.id == id:
-        yield from ((exit.network, each.address, exit.mac) for each in exit.addresses)
+        yield from ((exit.network, snat.address, exit.mac) for snat in exit.addresses)
 
 
-def _of_floating(lens: Lens, id: str) -> _Addresses:
+def _floating_addresses(lens: Lens, id: str) -> _Addresses:
     floating = lens.floating(id)
     if floating is not None and (floating_here(lens, id) or external_of(lens, floating)):
         yield floating.network, floating.address, floating.mac
 
 
-def _of_router(lens: Lens, id: str) -> _Addresses:
+def _router_addresses(lens: Lens, id: str) -> _Addresses:
     router = lens.router(id)
     gateway = None if router is None else router.gateway
     if gateway is not None and gateway.mac is not None and lens.here_is() in gateway.hosts:
-        yield from ((gateway.network, each.address, gateway.mac) for each in gateway.addresses)
+        yield from ((gateway.network, external.address, gateway.mac) for external in gateway.addresses)
 
 
-def _of_endpoint(lens: Lens, id: str) -> _Addresses:
+def _endpoint_addresses(lens: Lens, id: str) -> _Addresses:
     """Yield the port's own addresses. Those of its address pairs pass between machines on purpose."""
     endpoint = lens.endpoint(id)
     port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
     if endpoint is not None and port is not None and not port.is_bare_metal:
-        yield from ((port.network, each, endpoint.mac_of(each)) for each in port.ips)
+        yield from ((port.network, address, endpoint.mac_of(address)) for address in port.ips)
 
 
-_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_endpoint}
+_OWNERS = {
+    "exit": _snat_addresses,
+    "floating": _floating_addresses,
+    "router": _router_addresses,
+    "station": _endpoint_addresses,
+}

@@ -56,8 +56,8 @@ class Claims:
         }
         self._engine.change(
             [
-                *(self._without(other, {announcement.address}) for other in sorted(others)),
-                _claim(port.id, self._claimed(port.id) | {announcement.address}),
+                *(self._change_without(other, {announcement.address}) for other in sorted(others)),
+                _claim_change(port.id, self._claimed(port.id) | {announcement.address}),
             ]
         )
 
@@ -66,10 +66,10 @@ class Claims:
         endpoints = self._engine.view.members("endpoints", port.network).values()
         if not _may_have(port, address, mac) or self._claimants(port.network, address):
             return
-        if any(isinstance(each, Endpoint) and address in each.ips for each in endpoints):
+        if any(isinstance(endpoint, Endpoint) and address in endpoint.ips for endpoint in endpoints):
             return
         log.info("endpoint speaks from an address", port=port.id, address=address)
-        self._engine.change([_claim(port.id, self._claimed(port.id) | {address})])
+        self._engine.change([_claim_change(port.id, self._claimed(port.id) | {address})])
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         """Remove claims of addresses that another host's endpoint has now, or that no pair allows."""
@@ -83,18 +83,18 @@ class Claims:
                     log.info("address is claimed by an endpoint elsewhere", port=loser, address=address)
                     lost.setdefault(loser, set()).add(address)
             elif key.kind == "port" and (port := self._engine.view.get(Port, key.id)) is not None:
-                ended = {each for each in self._claimed(key.id) if not _may_have(port, each, None)}
+                ended = {address for address in self._claimed(key.id) if not _may_have(port, address, None)}
                 if ended:
                     lost.setdefault(key.id, set()).update(ended)
         if lost:
-            self._engine.change([self._without(loser, addresses) for loser, addresses in lost.items()])
+            self._engine.change([self._change_without(loser, addresses) for loser, addresses in lost.items()])
 
     def _addresses_lost_to(self, rival: str) -> list[tuple[str, str]]:
         """(own port, address) that an endpoint of another host was announced with after the port was."""
         view = self._engine.view
         endpoint = view.endpoint(rival)
         lost = []
-        for port, address in self._all():
+        for port, address in self._all_claims():
             rivals = self._rivals.setdefault((port.network, address), set())
             has_it = (
                 endpoint is not None
@@ -110,7 +110,7 @@ class Claims:
                     lost.append((port.id, address))
         return lost
 
-    def _all(self) -> Iterator[tuple[Port, str]]:
+    def _all_claims(self) -> Iterator[tuple[Port, str]]:
         """Own ports with each address that they claim."""
         view = self._engine.view
         for claim in view.all(Claim):
@@ -124,17 +124,19 @@ class Claims:
 
     def _claimants(self, network: str, address: str) -> set[str]:
         """Own ports that claim an address of a network."""
-        return {port.id for port, claimed in self._all() if (port.network, claimed) == (network, address)}
+        return {
+            port.id for port, claimed in self._all_claims() if (port.network, claimed) == (network, address)
+        }
 
     def _claimed(self, port: str) -> set[str]:
         claim = self._engine.view.get(Claim, port)
         return set() if claim is None else set(claim.ips)
 
-    def _without(self, port: str, ended: set[str]) -> Change:
-        return _claim(port, self._claimed(port) - ended)
+    def _change_without(self, port: str, ended: set[str]) -> Change:
+        return _claim_change(port, self._claimed(port) - ended)
 
 
-def _claim(port: str, addresses: set[str]) -> Change:
+def _claim_change(port: str, addresses: set[str]) -> Change:
     return Change(Claim, port, Claim(port, tuple(sorted(addresses))) if addresses else None)
 
 
@@ -161,7 +163,7 @@ class RefusedSenders:
         origin, port = origin_of(punted.frame), punted.sender(self._engine.view)
         if port is None:
             return
-        kind = self._kind(port, origin)
+        kind = self._foreign_address_kind(port, origin)
         if kind is None or kind in (logged := self._logged.setdefault(port.id, set())):
             return
         logged.add(kind)
@@ -173,7 +175,7 @@ class RefusedSenders:
             way_out="plait port set --address-pair, if it may",
         )
 
-    def _kind(self, port: Port, origin: Origin) -> str | None:
+    def _foreign_address_kind(self, port: Port, origin: Origin) -> str | None:
         """Return the kind of a foreign address in the packet; None if there is nothing to log."""
         address, endpoint = origin.address, self._engine.view.endpoint(port.id)
         if endpoint is None:
@@ -187,7 +189,7 @@ class RefusedSenders:
         if is_v6 and not is_link_local(address) and self._learning.learn(port, address, mac=origin.mac):
             return None
         # Every kernel tries the families that it has: no news where the port has no address of it.
-        if all((":" in each) != is_v6 for each in port.ips):
+        if all((":" in address) != is_v6 for address in port.ips):
             return None
         return "IPv6" if is_v6 else "IPv4"
 

@@ -67,7 +67,7 @@ def _leases(lens: Lens, ofport: int) -> Leases | None:
         return None
     on = network.id
     subnets = with_resolvers(lens, network)
-    served = [address for each in FEATURE_VIEW for address in each.on_link(lens, port)]
+    served = [address for feature in FEATURE_VIEW for address in feature.on_link(lens, port)]
     routers, mtu_bytes = lens.interfaces_on(on), lens.mtu_bytes(network)
     return leases_of(port, network, subnets, routers, mtu_bytes, served=served)
 

@@ -94,7 +94,7 @@ class Punts:
         if reason not in self._services:
             raise MalformedMessage("userdata", 0, "no reason that is known")
         answers = [service(punted) for service in self._services[reason]]
-        return next((each for each in answers if each), None)
+        return next((answer for answer in answers if answer), None)
 
     async def take(self, connection: OpenFlowConnection, packet: PacketIn) -> None:
         self._taken += 1
@@ -104,7 +104,7 @@ class Punts:
             if packet.table == Table.SAMPLE:
                 self.on_sample(packet)
                 return
-            punted = _decoded(packet)
+            punted = _decode_punt(packet)
             reason = packet.userdata[0] if packet.userdata else 0
             self.on_punt(reason, punted.ofport)
             if packet.continuation is not None:
@@ -121,10 +121,10 @@ class Punts:
         elif answer:
             self.answered += 1
             for frame in (answer,) if isinstance(answer, bytes) else answer:
-                await connection.packet_out(frame, _way_back(reason, frame, punted.ofport))
+                await connection.packet_out(frame, _reply_actions(reason, frame, punted.ofport))
 
 
-def _decoded(packet: PacketIn) -> Punted:
+def _decode_punt(packet: PacketIn) -> Punted:
     metadata = decode_match(packet.metadata)
     # Packets that this host sent back in came by no port.
     ofport, vni = metadata.get("in_port", 0), metadata.get(NETWORK.field)
@@ -144,11 +144,11 @@ def _decoded(packet: PacketIn) -> Punted:
         router,
         packet.table,
         out_port,
-        _whole(metadata.get(NEXT_HOP.field, 0)),
+        _unmasked(metadata.get(NEXT_HOP.field, 0)),
         _next_hop_v6(metadata),
-        _whole(metadata.get(ICMP_MTU.field, 0)) & ~HAS_ICMP_MTU,
-        _whole(metadata.get("ct_mark", 0)),
-        _whole(metadata.get(QUESTION.field, 0)),
+        _unmasked(metadata.get(ICMP_MTU.field, 0)) & ~HAS_ICMP_MTU,
+        _unmasked(metadata.get("ct_mark", 0)),
+        _unmasked(metadata.get(QUESTION.field, 0)),
     )
 
 
@@ -156,17 +156,17 @@ def _next_hop_v6(metadata: Mapping[str, object]) -> int:
     """Join a 128-bit register from its four parts. The switch leaves out parts that are 0."""
     number = 0
     for part in _NEXT_HOP_V6_PARTS:
-        number = number << 32 | _whole(metadata.get(part, 0))
+        number = number << 32 | _unmasked(metadata.get(part, 0))
     return number
 
 
-def _whole(value: object) -> int:
+def _unmasked(value: object) -> int:
     if not isinstance(value, int):
         raise MalformedMessage("metadata", 0, "not the whole of a register")
     return value
 
 
-def _way_back(reason: int, answer: bytes, ofport: int) -> bytes:
+def _reply_actions(reason: int, answer: bytes, ofport: int) -> bytes:
     """The actions for an answer.
 
     The quoted packet may have been translated. Sending the answer through the packet's connection

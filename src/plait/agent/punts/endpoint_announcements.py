@@ -68,39 +68,39 @@ class EndpointAnnouncements(Part):
         for key in dirty:
             if key.kind == "gained":
                 endpoint, _, address = key.id.partition("/")
-                self._gain(Key("station", endpoint), address)
+                self._queue_announcement(Key("station", endpoint), address)
             elif key.kind == "lost":
                 network, address, mac = key.id.split("/")
-                self._lose((network, address), mac)
+                self._note_lost_address((network, address), mac)
         if self._engine.gate.is_open:
             for key in dirty:
                 if key.kind in _HOLDERS:
-                    self._take(key)
+                    self._update_holder(key)
 
-    def _lose(self, place: tuple[str, str], mac: str) -> None:
+    def _note_lost_address(self, where: tuple[str, str], mac: str) -> None:
         """An address has lost its holder; the next one may be known already."""
         # An endpoint here may have taken it before the last holder's announcement arrived.
-        here = self._engine.view.holder(*place)
-        owner = self._taken.get(place) if here is None else Key("station", here.id)
+        here = self._engine.view.holder(*where)
+        owner = self._taken.get(where) if here is None else Key("station", here.id)
         holder = None if owner is None else _HOLDERS[owner.kind](self._engine.view, owner.id)
-        if owner is not None and holder is not None and place[1] in holder.macs:
-            if holder.macs[place[1]] != mac:
-                self._gain(owner, place[1])
+        if owner is not None and holder is not None and where[1] in holder.macs:
+            if holder.macs[where[1]] != mac:
+                self._queue_announcement(owner, where[1])
             return
-        _remember(self._lost, place, mac)
+        _remember(self._lost, where, mac)
 
-    def _take(self, owner: Key) -> None:
+    def _update_holder(self, owner: Key) -> None:
         """A holder is new, or changed in some way."""
         holder = _HOLDERS[owner.kind](self._engine.view, owner.id)
         if holder is None or not self._engine.view.members("ports of network", holder.network):
             return
         for address, mac in holder.macs.items():
-            place = (holder.network, address)
-            if self._lost.pop(place, mac) != mac:
-                self._gain(owner, address)
-            _remember(self._taken, place, owner)
+            where = (holder.network, address)
+            if self._lost.pop(where, mac) != mac:
+                self._queue_announcement(owner, address)
+            _remember(self._taken, where, owner)
 
-    def _gain(self, owner: Key, address: str) -> None:
+    def _queue_announcement(self, owner: Key, address: str) -> None:
         self._gained.add((owner, address))
         self._wake.set()
 
@@ -112,9 +112,11 @@ class EndpointAnnouncements(Part):
         frame = encode_announcement(Announcement(holder.macs[address], address))
         neighbours = view.members("plugged in", holder.network).values()
         ofports = [
-            each.ofport
-            for each in neighbours
-            if isinstance(each, ResolvedEndpoint) and each.ofport is not None and each.id != owner.id
+            neighbour.ofport
+            for neighbour in neighbours
+            if isinstance(neighbour, ResolvedEndpoint)
+            and neighbour.ofport is not None
+            and neighbour.id != owner.id
         ]
         for at in range(0, len(ofports), PORTS_AT_ONCE):
             await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
@@ -126,36 +128,36 @@ def holder_of(view: View, key: Key) -> AddressHolder | None:
     return None if find is None else find(view, key.id)
 
 
-def _remember(of: OrderedDict[tuple[str, str], T], place: tuple[str, str], what: T) -> None:
+def _remember(recent: OrderedDict[tuple[str, str], T], where: tuple[str, str], value: T) -> None:
     """As the latest; the oldest is dropped when the capacity is reached."""
-    of[place] = what
-    of.move_to_end(place)
-    if len(of) > REMEMBERED:
-        of.popitem(last=False)
+    recent[where] = value
+    recent.move_to_end(where)
+    if len(recent) > REMEMBERED:
+        recent.popitem(last=False)
 
 
-def _endpoint(view: View, id: str) -> AddressHolder | None:
+def _endpoint_holder(view: View, id: str) -> AddressHolder | None:
     endpoint = view.endpoint(id)
     if endpoint is None:
         return None
-    return AddressHolder(endpoint.network, {each: endpoint.mac_of(each) for each in endpoint.ips})
+    return AddressHolder(endpoint.network, {address: endpoint.mac_of(address) for address in endpoint.ips})
 
 
-def _service(view: View, id: str) -> AddressHolder | None:
+def _service_holder(view: View, id: str) -> AddressHolder | None:
     service = view.get(Service, id)
     return (
         None if service is None else AddressHolder(service.network, dict.fromkeys(service.ips, service.mac))
     )
 
 
-def _interface(view: View, id: str) -> AddressHolder | None:
+def _interface_holder(view: View, id: str) -> AddressHolder | None:
     interface = view.get(RouterInterface, id)
     return None if interface is None else AddressHolder(interface.network, {interface.address: interface.mac})
 
 
 _HOLDERS: dict[KeyKind, Callable[[View, str], AddressHolder | None]] = {
-    "station": _endpoint,
-    "service": _service,
-    "interface": _interface,
+    "station": _endpoint_holder,
+    "service": _service_holder,
+    "interface": _interface_holder,
 }
 """By the kind of their keys."""

@@ -42,7 +42,7 @@ class EndpointQueries(ConnectionPart):
     def switch_connected(self) -> None:
         """Ask all endpoints: the switch is connected, or again."""
         for attachment in self._engine.view.all(Attachment):
-            self._ask_soon(attachment.port)
+            self._schedule_queries(attachment.port)
 
     async def run(self) -> None:
         """Run for ever."""
@@ -54,21 +54,21 @@ class EndpointQueries(ConnectionPart):
                 for id in list(islice(self._left, PORTS_AT_ONCE)):
                     if (left := self._left.pop(id) - 1) > 0:
                         self._left[id] = left
-                    await self._ask(id)
+                    await self._send_queries(id)
                 await asyncio.sleep(PAUSE_S)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for key in dirty:
             if key.kind == "ofport" and (port := self._engine.view.port_at(int(key.id))) is not None:
-                self._ask_soon(port)
+                self._schedule_queries(port)
             elif key.kind == "port" and self._engine.view.get(Port, key.id) is None:
                 self._left.pop(key.id, None)
 
-    def _ask_soon(self, port: str) -> None:
+    def _schedule_queries(self, port: str) -> None:
         self._left[port] = TIMES
         self._wake.set()
 
-    async def _ask(self, id: str) -> None:
+    async def _send_queries(self, id: str) -> None:
         port, endpoint = self._engine.view.get(Port, id), self._engine.view.endpoint(id)
         if port is not None and endpoint is not None and endpoint.ofport is not None:
             for question in questions(port):

@@ -61,7 +61,7 @@ def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) 
     port = punted.sender(view)
     if about is None or (port is None and not _is_tunnel(view, punted.ofport)):
         return None
-    gateway = _gateway(view, port, punted.router, about)
+    gateway = _gateway_interface(view, port, punted.router, about)
     if gateway is None or _is_for_all(view, about, gateway):
         return None
     # Answer from the address that the packet was sent to: all of the router's addresses are its own.
@@ -93,7 +93,7 @@ def _from_service(punted: Punted) -> bytes | None:
     )
 
 
-def _gateway(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:
+def _gateway_interface(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:
     """The router's interface on the port's network, of several the one on the sender's subnet.
 
     The router may be a later one, whose gateway a route of that interface's router leads to.
@@ -101,9 +101,9 @@ def _gateway(view: View, port: Port | None, router: int, about: Offender) -> Rou
     """
     version = 4 if len(about.source) == 4 else 6
     there = view.all(RouterInterface) if port is None else view.topology.interfaces_on(port.network)
-    routers = [(each, each.router) for each in there]
+    routers = [(interface, interface.router) for interface in there]
     if port is not None:
-        routes = ((own, route) for own, id in routers for route in view.topology.routes(id))
+        routes = ((interface, route) for interface, id in routers for route in view.topology.routes(id))
         routers += [(own, route.out_by) for own, route in routes if route.out_by is not None]
     interfaces = [
         interface
@@ -113,7 +113,7 @@ def _gateway(view: View, port: Port | None, router: int, about: Offender) -> Rou
         and owner.vni == router
     ]
     near = span(str(ip_address(about.destination if port is None else about.source)))
-    of_subnet = (each for each in interfaces if span(each.prefix).covers(near))
+    of_subnet = (interface for interface in interfaces if span(interface.prefix).covers(near))
     return next(of_subnet, interfaces[0] if interfaces else None)
 
 
@@ -128,7 +128,7 @@ def _is_for_all(view: View, about: Offender, gateway: RouterInterface) -> bool:
 
 def _is_tunnel(view: View, ofport: int) -> bool:
     tunnels = view.get(Tunnels, "")
-    return tunnels is not None and any(ofport in tunnels.all_of(each) for each in Transport)
+    return tunnels is not None and any(ofport in tunnels.all_of(transport) for transport in Transport)
 
 
 def _mtu_bytes(view: View, network: Network, table: int) -> int | None:
@@ -144,7 +144,7 @@ def _last_address(prefix: str) -> int | None:
 
 def came_from_outside(view: View, ofport: int) -> bool:
     """Whether that is the switch's port to a physical network, or that of what came in again."""
-    return ofport == CAME_BACK_IN or _segment(view, ofport) is not None
+    return ofport == CAME_BACK_IN or _segment_at(view, ofport) is not None
 
 
 def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | Onward | None:
@@ -160,19 +160,19 @@ def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | On
     if punted.table == Table.NEIGHBOUR:
         return None  # A gateway host has routed it in, and has replaced the sender's MAC.
     about = offender(punted.frame)
-    external = None if about is None else _external(view, punted, about)
+    external = None if about is None else _external_network(view, punted, about)
     if about is None or external is None:
         return None
     version = 4 if len(about.source) == 4 else 6
     exit = view.get(HostSnatAddresses, f"{external.id}/{view.host}")
-    own = None if exit is None else exit.address(version)
+    snat = None if exit is None else exit.address(version)
     frame = icmp_error(
         error,
         about,
         source_mac=about.destination_mac
-        if exit is None or own is None
+        if exit is None or snat is None
         else mac_number(exit.mac).to_bytes(6, "big"),
-        source=about.destination if own is None else ip_address(own).packed,
+        source=about.destination if snat is None else ip_address(snat).packed,
         to_mac=about.source_mac,
         mtu_bytes=_inbound_mtu_bytes(view, external, punted.vni) if error is IcmpError.TOO_BIG else 0,
     )
@@ -181,7 +181,7 @@ def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | On
     return Onward(frame, NETWORK.set(external.vni) + resubmit(Table.ENTER))
 
 
-def _external(view: View, punted: Punted, about: Offender) -> Network | None:
+def _external_network(view: View, punted: Punted, about: Offender) -> Network | None:
     """The external network that the packet came in from."""
     if punted.ofport == CAME_BACK_IN:
         # It has the MAC that it would have had outside.
@@ -190,13 +190,13 @@ def _external(view: View, punted: Punted, about: Offender) -> Network | None:
             *view.all(HostSnatAddresses),
             *view.all(FloatingAddress),
         )
-        id = next((each.network for each in owners if each.mac == mac), "")
+        id = next((owner.network for owner in owners if owner.mac == mac), "")
         return view.get(Network, id)
-    segment = _segment(view, punted.ofport)
-    return next((each for each in view.all(Network) if segment in each.segments), None)
+    segment = _segment_at(view, punted.ofport)
+    return next((network for network in view.all(Network) if segment in network.segments), None)
 
 
-def _segment(view: View, ofport: int) -> str | None:
+def _segment_at(view: View, ofport: int) -> str | None:
     uplinks = view.get(Uplinks, "")
     names = {} if uplinks is None else {number: name for name, number in uplinks.ofports}
     return names.get(ofport)
@@ -204,7 +204,7 @@ def _segment(view: View, ofport: int) -> str | None:
 
 def _inbound_mtu_bytes(view: View, external: Network, vni: int) -> int:
     """Return the MTU of the path that the packet was to take: of its network, and of the tunnel before it."""
-    network = next((each for each in view.all(Network) if each.vni == vni), external)
+    network = next((network for network in view.all(Network) if network.vni == vni), external)
     if network == external:
         return smallest_mtu_bytes(Lens(view), external)
     sizes = (view.mtu_bytes(network), view.tunnel_mtu_bytes(external))
@@ -222,21 +222,21 @@ def as_sent(view: View, punted: Punted) -> Punted:
     # One register has the number of the service, and after routing the next hop of an IPv4 packet.
     if len(frame) < _PORT_AT + 2 or int.from_bytes(frame[12:14], "big") != ETH_IPV6 or not punted.next_hop:
         return punted
-    found = _service(view, punted.next_hop & ~OF_ITS_FIRST_PORT)
-    address = None if found is None else next((each for each in found[0].ips if ":" in each), None)
-    if found is None or address is None:
+    numbered = _service_by_number(view, punted.next_hop & ~OF_ITS_FIRST_PORT)
+    address = None if numbered is None else next((ip for ip in numbered[0].ips if ":" in ip), None)
+    if numbered is None or address is None:
         return punted
     sent = frame[:_TARGET_AT] + IPv6Address(address).packed + frame[_TARGET_AT + 16 :]
     if not punted.next_hop & OF_ITS_FIRST_PORT and frame[_PROTOCOL_AT] in _WITH_PORTS:
-        sent = sent[:_PORT_AT] + found[1].to_bytes(2, "big") + sent[_PORT_AT + 2 :]
+        sent = sent[:_PORT_AT] + numbered[1].to_bytes(2, "big") + sent[_PORT_AT + 2 :]
     return replace(punted, frame=sent)
 
 
-def _service(view: View, number: int) -> tuple[Service, int] | None:
+def _service_by_number(view: View, number: int) -> tuple[Service, int] | None:
     """The service, and its port, to which this host gave a number."""
-    for each in view.numbers(SERVICE):
-        if each.number == number:
-            id, _, port = each.owner.split("/")
+    for assigned in view.numbers(SERVICE):
+        if assigned.number == number:
+            id, _, port = assigned.owner.split("/")
             service = view.get(Service, id)
             return None if service is None else (service, int(port))
     return None

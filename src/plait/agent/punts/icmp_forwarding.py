@@ -50,7 +50,7 @@ from plait.wire.openflow.actions import ct, nat, resubmit, set_field
 
 _VERSIONS = {4: 4, 16: 6}
 """IP versions by the bytes of an address."""
-_PUBLISHED = {each.number: each for each in (Protocol.TCP, Protocol.UDP)}
+_PUBLISHED = {protocol.number: protocol for protocol in (Protocol.TCP, Protocol.UDP)}
 _ADDRESSES = {True: slice(22, 54), False: slice(26, 34)}
 """Sender and receiver in a frame, by whether it is of IPv6."""
 
@@ -58,28 +58,28 @@ _ADDRESSES = {True: slice(22, 54), False: slice(26, 34)}
 def forward_published_error(view: View, punted: Punted) -> Onward | None:
     """Return the error to forward; None where nothing is published. Raises MalformedMessage."""
     about = quote(punted.frame)
-    network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
+    network = next((network for network in view.all(Network) if network.vni == punted.vni), None)
     protocol = _PUBLISHED.get(about.protocol)
     if network is None or protocol is None:
         return None
     published = view.members(*number_outside(network.id, protocol, about.source_port))
-    for each in published.values():
-        if isinstance(each, Publication) and _is_at(view, each, about.source):
-            if each.service is not None:
-                return _to_a_backend(view, punted, each)
-            ports = (view.receiver(each, inside) for inside in each.inside)
+    for publication in published.values():
+        if isinstance(publication, Publication) and _is_published_at(view, publication, about.source):
+            if publication.service is not None:
+                return _to_a_backend(view, punted, publication)
+            ports = (view.receiver(publication, inside) for inside in publication.inside)
             if (endpoint := view.endpoint(next(filter(None, ports), ""))) is not None:
-                return _onward(view, punted, each, endpoint)
+                return _to_endpoint(view, punted, publication, endpoint)
     return None
 
 
-def _is_at(view: View, publication: Publication, address: bytes) -> bool:
+def _is_published_at(view: View, publication: Publication, address: bytes) -> bool:
     """Whether this host publishes it at that address."""
     front = public_address(Lens(view), publication, _VERSIONS[len(address)])
     return front is not None and ip_address(front.address).packed == address
 
 
-def _onward(
+def _to_endpoint(
     view: View, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint
 ) -> Onward | None:
     as_published = NETWORK.set(punted.vni) + set_field("eth_src", mark_of(publication.id))
@@ -154,16 +154,16 @@ class Pings:
     def renumber(self, punted: Punted) -> Onward | None:
         """Return a ping whose identifier is taken, with another one. Raises MalformedMessage."""
         is_v6 = int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6
-        zone, addresses = self._way_out(punted)
-        address = next((each for each in addresses if (":" in each) == is_v6), None)
+        zone, addresses = self._snat_zone(punted)
+        address = next((address for address in addresses if (":" in address) == is_v6), None)
         if zone is None or address is None:
             return None
-        own = identifier(punted.frame)
+        ping_id = identifier(punted.frame)
         # The same for all of a ping's packets. If that one is taken as well, the packet comes here again.
-        of = punted.frame[_ADDRESSES[is_v6]] + own.to_bytes(2, "big")
-        other = int.from_bytes(blake2b(of, digest_size=2).digest(), "big")
+        ping_key = punted.frame[_ADDRESSES[is_v6]] + ping_id.to_bytes(2, "big")
+        other = int.from_bytes(blake2b(ping_key, digest_size=2).digest(), "big")
         translated = ct(
-            set_field("ct_mark", RENUMBERED | own),
+            set_field("ct_mark", RENUMBERED | ping_id),
             nat("src", first=ip_address(address).packed),
             commit=True,
             zone=zone.number,
@@ -188,15 +188,15 @@ class Pings:
             return ()
         return in_fragments(reply(punted.frame), mtu_bytes, next(self._datagrams) & 0xFFFF)
 
-    def _way_out(self, punted: Punted) -> tuple[Number | None, Iterable[str]]:
+    def _snat_zone(self, punted: Punted) -> tuple[Number | None, Iterable[str]]:
         """The zone of those that share an address, and what they share, of both families."""
         view = self._engine.view
-        router = next((each for each in view.all(Router) if each.vni == punted.router), None)
+        router = next((router for router in view.all(Router) if router.vni == punted.router), None)
         if router is not None and router.gateway is not None and router.gateway.hosts:
-            own = (each.address for each in router.gateway.addresses)
-            return view.get(Number, f"{SHARED_ZONE}/router/{router.id}"), own
-        network = next((each for each in view.all(Network) if each.vni == punted.vni), None)
+            of_router = (external.address for external in router.gateway.addresses)
+            return view.get(Number, f"{SHARED_ZONE}/router/{router.id}"), of_router
+        network = next((network for network in view.all(Network) if network.vni == punted.vni), None)
         exit = None if network is None else view.get(HostSnatAddresses, f"{network.id}/{view.host}")
         if network is None or exit is None:
             return None, ()
-        return view.get(Number, f"{SHARED_ZONE}/exit/{network.id}"), (each.address for each in exit.addresses)
+        return view.get(Number, f"{SHARED_ZONE}/exit/{network.id}"), (snat.address for snat in exit.addresses)

@@ -73,13 +73,15 @@ class Learning(Part):
         self._held: dict[tuple[str, str], tuple[str, str]] = {}
         """(network, address) -> (port, MAC)."""
         self._holding: frozenset[str] = frozenset()
-        self._index({Key("station", each.port) for each in engine.view.all(LearnedAddresses)})
+        self._refresh_index({Key("station", learned.port) for learned in engine.view.all(LearnedAddresses)})
         engine.on_dirty(self._on_dirty)
 
     async def run(self) -> None:
         """Restore learned addresses from this host's own records, because it may have lost its last view."""
         await self._engine.gate.opened()
-        recalled = [change for port in self._engine.view.all(Port) for change in self._brought(port.id)]
+        recalled = [
+            change for port in self._engine.view.all(Port) for change in self._migrated_addresses(port.id)
+        ]
         if recalled:
             self._engine.change(recalled)
 
@@ -116,12 +118,12 @@ class Learning(Part):
             return
         ended = {
             address
-            for address, at in self._known(port.id)
+            for address, at in self._learned_at(port.id)
             if at == mac and ":" in address and int(IPv6Address(address)) & 0xFFFFFF in left
         }
         if ended:
             log.info("endpoint gave up addresses", port=port.id, addresses=sorted(ended))
-            self._engine.change([_change(port.id, _without(self._known(port.id), ended))])
+            self._engine.change([_change(port.id, _without(self._learned_at(port.id), ended))])
 
     def learn(self, port: Port, address: str, *, mac: str) -> bool:
         """Have an address be a port's that comes from there by `mac`; whether it may have it.
@@ -141,7 +143,7 @@ class Learning(Part):
         port = self._engine.view.get(Port, id)
         if port is None:
             return False
-        known = self._known(port.id)
+        known = self._learned_at(port.id)
         if (address, mac) in known or (mac == port.mac and address in port.ips):
             return True
         if not self._may_have(port, address, mac) or self._is_taken(port, address, mac):
@@ -154,9 +156,9 @@ class Learning(Part):
         log.info("address of an endpoint learned", port=port.id, address=address, mac=mac)
         beside = self._engine.view.members("ports of network", port.network)
         left = [
-            _change(each.port, _without(each.addresses, {address}))
-            for each in self._engine.view.all(LearnedAddresses)
-            if each.port in beside and address in each.ips and each.port != port.id
+            _change(learned.port, _without(learned.addresses, {address}))
+            for learned in self._engine.view.all(LearnedAddresses)
+            if learned.port in beside and address in learned.ips and learned.port != port.id
         ]
         most = MAX_ADDRESSES if port.security and not reserved_groups(port) else MAX_BEHIND
         now = (*_without(known, {address}), (address, mac))
@@ -172,21 +174,23 @@ class Learning(Part):
             for key in dirty
             if key.kind == "port" and (former := view.get(Endpoint, key.id)) is not None
             if former.host != view.host
-            for change in self._brought(key.id)
+            for change in self._migrated_addresses(key.id)
         ]
         lost: dict[str, set[str]] = {}
-        for port, address in self._lost(dirty):
+        for port, address in self._ended_addresses(dirty):
             lost.setdefault(port, set()).add(address)
-        ended = (_change(port, _without(self._known(port), addresses)) for port, addresses in lost.items())
+        ended = (
+            _change(port, _without(self._learned_at(port), addresses)) for port, addresses in lost.items()
+        )
         changes = [*moved, *ended]
         if changes:
             self._engine.change(changes)
 
-    def _brought(self, id: str) -> Iterator[Change]:
+    def _migrated_addresses(self, id: str) -> Iterator[Change]:
         """Yield the addresses in a port's last record, if none are known here."""
         view = self._engine.view
         port, former = view.get(Port, id), view.get(Endpoint, id)
-        if port is None or former is None or self._known(id):
+        if port is None or former is None or self._learned_at(id):
             return
         learned = tuple(
             (each, mac)
@@ -196,9 +200,9 @@ class Learning(Part):
         if learned:
             yield _change(id, learned)
 
-    def _lost(self, dirty: set[Key]) -> Iterator[tuple[str, str]]:
+    def _ended_addresses(self, dirty: set[Key]) -> Iterator[tuple[str, str]]:
         """(port, address) for each address that ends."""
-        self._index(dirty)
+        self._refresh_index(dirty)
         if not self._held:
             return
         changed = {key.id for key in dirty if key.kind in ("subnets", "port")}
@@ -218,11 +222,11 @@ class Learning(Part):
                         if self._is_announced(id, address):
                             log.info("address has moved to another endpoint", port=id, address=address)
                             yield id, address
-                    elif port is not None and self._yields(port, address, mac, key):
+                    elif port is not None and self._must_yield(port, address, mac, key):
                         log.warning("learned address is another's", port=id, address=address)
                         yield id, address
 
-    def _index(self, dirty: set[Key]) -> None:
+    def _refresh_index(self, dirty: set[Key]) -> None:
         """Look at what is learned again if that may have changed: most changes are about other endpoints."""
         view = self._engine.view
         if not self._holding and not view.count(LearnedAddresses):
@@ -241,7 +245,7 @@ class Learning(Part):
                 for address, mac in learned.addresses
             }
 
-    def _yields(self, port: Port, address: str, mac: str, rival: Key) -> bool:
+    def _must_yield(self, port: Port, address: str, mac: str, rival: Key) -> bool:
         """Whether a port gives up an address that `rival` has, too; see rules 2 and 3."""
         if rival == Key("station", port.id):
             return False
@@ -257,7 +261,7 @@ class Learning(Part):
         if port.security:
             is_made = mac == port.mac and is_made_at(port, subnets, address)
             return is_made or is_within_pair(port, subnets, address, mac)
-        return is_link_local(address) or any(span(each.prefix).covers(span(address)) for each in subnets)
+        return is_link_local(address) or any(span(subnet.prefix).covers(span(address)) for subnet in subnets)
 
     def _is_taken(self, port: Port, address: str, mac: str) -> bool:
         """Whether something else has the address or the MAC, or may: as long as not all flows are known."""
@@ -269,12 +273,12 @@ class Learning(Part):
         owners = {flows[key].owner for key in ways(network.vni, mac) if key in flows}
         if network.physical is not None and port.has_unknown_addresses:
             # Endpoints of other hosts have no flows there.
-            for id, each in self._engine.view.members("endpoints", network.id).items():
-                if isinstance(each, Endpoint) and address in each.ips:
+            for id, endpoint in self._engine.view.members("endpoints", network.id).items():
+                if isinstance(endpoint, Endpoint) and address in endpoint.ips:
                     holders.add(Key("station", id))
-                if isinstance(each, Endpoint) and mac == each.mac:
+                if isinstance(endpoint, Endpoint) and mac == endpoint.mac:
                     owners.add(Key("station", id))
-        owners.update(each for each in holders if not self._is_movable(port, each, address))
+        owners.update(holder for holder in holders if not self._is_movable(port, holder, address))
         owners.discard(Key("station", port.id))
         return not all(owner.kind == "station" and self._is_behind(owner.id, mac) for owner in owners)
 
@@ -298,9 +302,9 @@ class Learning(Part):
 
     def _subnets(self, port: Port) -> list[Subnet]:
         members = self._engine.view.members("subnets", port.network).values()
-        return [each for each in members if isinstance(each, Subnet)]
+        return [subnet for subnet in members if isinstance(subnet, Subnet)]
 
-    def _known(self, port: str) -> _Addresses:
+    def _learned_at(self, port: str) -> _Addresses:
         learned = self._engine.view.get(LearnedAddresses, port)
         return () if learned is None else learned.addresses
 

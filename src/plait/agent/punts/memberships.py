@@ -68,7 +68,7 @@ class Memberships(Part):
         await self._engine.gate.opened()
         while True:
             self._wake.clear()
-            await self._round()
+            await self._tick_querier()
             await asyncio.sleep(ROUND_S)
             await wait_until(self._wake, self._querier.next_deadline())
 
@@ -77,20 +77,20 @@ class Memberships(Part):
             self._is_stale = True
             self._wake.set()
 
-    async def _round(self) -> None:
+    async def _tick_querier(self) -> None:
         if self._is_stale:
             self._is_stale = False
-            self._querier.serve(set(self._served()), monotonic())
+            self._querier.serve(set(self._served_ports()), monotonic())
         round = self._querier.tick(monotonic(), is_heard=self._switch.connection is not None)
         if round.ended:
-            self._engine.change(self._without(port, groups) for port, groups in round.ended.items())
+            self._engine.change(self._change_without(port, groups) for port, groups in round.ended.items())
         for port in round.asked:
-            await self._ask(port)
+            await self._send_queries(port)
 
-    def _served(self) -> Iterator[str]:
+    def _served_ports(self) -> Iterator[str]:
         view = self._engine.view
-        routers = (each.id for each in view.all(Router) if each.multicast)
-        for network in {each.network for id in routers for each in view.topology.interfaces(id)}:
+        routers = (router.id for router in view.all(Router) if router.multicast)
+        for network in {interface.network for id in routers for interface in view.topology.interfaces(id)}:
             if Lens(view).multicast_interfaces(network):
                 yield from view.members("plugged in", network)
 
@@ -101,14 +101,14 @@ class Memberships(Part):
     def _judged_groups(self, port: str) -> Collection[str]:
         """Return the groups that may end by silence: none while the port's own meter may drop reports."""
         restraint = self._engine.view.get(Throttle, port)
-        if restraint is not None and any(each.reason == Punt.MEMBERSHIP for each in restraint.meters):
+        if restraint is not None and any(meter.reason == Punt.MEMBERSHIP for meter in restraint.meters):
             return ()
         return self._groups_of(port)
 
-    def _without(self, port: str, ended: set[str]) -> Change:
-        return _subscription(port, [each for each in self._groups_of(port) if each not in ended])
+    def _change_without(self, port: str, ended: set[str]) -> Change:
+        return _subscription(port, [group for group in self._groups_of(port) if group not in ended])
 
-    async def _ask(self, port: str) -> None:
+    async def _send_queries(self, port: str) -> None:
         """Ask for both families, also for one that the router lacks: its groups would end otherwise."""
         endpoint = self._engine.view.endpoint(port)
         if endpoint is None or endpoint.ofport is None:

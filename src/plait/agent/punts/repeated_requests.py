@@ -33,7 +33,7 @@ class RepeatedRequests(ConnectionPart):
             punted.ofport, resolve.answers(punted.vni, decode_question(punted.frame)), punted.frame
         )
         if self._has_answer(question):
-            return _again(question)
+            return _resubmitted(question)
         self._unanswered.hold(question, monotonic())
         return None
 
@@ -53,7 +53,7 @@ class RepeatedRequests(ConnectionPart):
         """Return the questions to repeat, now that the switch has confirmed flows."""
         if not self._unanswered:
             return []
-        return [_again(question) for question in self._unanswered.take(self._has_answer, monotonic())]
+        return [_resubmitted(question) for question in self._unanswered.take(self._has_answer, monotonic())]
 
     def _has_answer(self, question: Question) -> bool:
         flows = self._engine.compiler.flows
@@ -68,10 +68,10 @@ class RepeatedRequests(ConnectionPart):
             if not self._engine.view.members("backends", owner.id):
                 return False
             owners.append(Key("backends", owner.id))
-        return all(self._engine.switch.in_step(self._engine.compiler.made_by(each)) for each in owners)
+        return all(self._engine.switch.in_step(self._engine.compiler.made_by(owner)) for owner in owners)
 
 
-def _again(question: Question) -> Onward:
+def _resubmitted(question: Question) -> Onward:
     return Onward(question.frame, resubmit(Table.CLASSIFY), question.ofport)
 
 

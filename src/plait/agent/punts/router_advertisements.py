@@ -66,12 +66,12 @@ class RouterAdvertisements(ConnectionPart):
         await self._engine.gate.opened()
         while True:
             await self._answer_solicitations()
-            for network in await self._due():
+            for network in await self._due_networks():
                 await self._advertise(network, monotonic())
                 await asyncio.sleep(0)
             if not self._solicitors and not self._touched:
                 await wait_until(
-                    self._wake, min((each.due for each in self._schedules.values()), default=None)
+                    self._wake, min((schedule.due for schedule in self._schedules.values()), default=None)
                 )
             self._wake.clear()
 
@@ -101,16 +101,20 @@ class RouterAdvertisements(ConnectionPart):
             id = self._engine.view.port_at(ofport)
             port = None if id is None else self._engine.view.get(Port, id)
             # The port may be disabled: then it is plugged in, and no endpoint.
-            if port is None or not (own := _own(port)) or self._engine.view.endpoint(port.id) is None:
+            if (
+                port is None
+                or not (subnets := _ipv6_subnets_of(port))
+                or self._engine.view.endpoint(port.id) is None
+            ):
                 continue
-            advertisements = self._current(port.network, own)
+            advertisements = self._current_advertisements(port.network, subnets)
             if advertisements:
                 # The network's first endpoint gets changes from now on.
-                self._last.setdefault(port.network, {}).setdefault(own, advertisements)
+                self._last.setdefault(port.network, {}).setdefault(subnets, advertisements)
                 self._schedules.setdefault(port.network, _started_schedule())
-            await self._put_out(advertisements, [ofport])
+            await self._send_advertisements(advertisements, [ofport])
 
-    async def _due(self) -> list[str]:
+    async def _due_networks(self) -> list[str]:
         """Return the networks whose advertisement has changed, and those whose periodic one is due."""
         touched, self._touched = self._touched, set()
         for count, network in enumerate(touched):
@@ -121,22 +125,27 @@ class RouterAdvertisements(ConnectionPart):
         now = monotonic()
         return [network for network, schedule in self._schedules.items() if schedule.due <= now]
 
-    def _current(self, network: str, own: Own) -> tuple[Advertisement, ...]:
+    def _current_advertisements(self, network: str, subnets: Own) -> tuple[Advertisement, ...]:
         """Return the present advertisements. A removed network has none, and gets no cache entry."""
         is_gone = self._engine.view.get(Network, network) is None
-        return () if is_gone else self._advertisements.of((network, own))
+        return () if is_gone else self._advertisements.of((network, subnets))
 
     def _has_changed(self, network: str) -> bool:
         last = self._last.get(network, {})
-        return {own: self._current(network, own) for own in self._audiences(network).keys() | last} != last
+        return {
+            subnets: self._current_advertisements(network, subnets)
+            for subnets in self._audiences(network).keys() | last
+        } != last
 
     async def _advertise(self, network: str, now: float) -> None:
         audiences = self._audiences(network)
         last = self._last.get(network, {})
-        advertisements = {own: self._current(network, own) for own in audiences}
-        for own, ofports in audiences.items():
-            await self._put_out(withdrawals(last.get(own, ()), advertisements[own]), ofports)
-            await self._put_out(advertisements[own], ofports)
+        advertisements = {subnets: self._current_advertisements(network, subnets) for subnets in audiences}
+        for subnets, ofports in audiences.items():
+            await self._send_advertisements(
+                withdrawals(last.get(subnets, ()), advertisements[subnets]), ofports
+            )
+            await self._send_advertisements(advertisements[subnets], ofports)
         if any(advertisements.values()):
             self._last[network] = advertisements
             self._schedules[network].sent(now, random.random())
@@ -153,11 +162,13 @@ class RouterAdvertisements(ConnectionPart):
                 view.get(Port, id),
                 endpoint.ofport if isinstance(endpoint, ResolvedEndpoint) else None,
             )
-            if port is not None and ofport is not None and (own := _own(port)):
-                audiences.setdefault(own, []).append(ofport)
+            if port is not None and ofport is not None and (subnets := _ipv6_subnets_of(port)):
+                audiences.setdefault(subnets, []).append(ofport)
         return audiences
 
-    async def _put_out(self, advertisements: tuple[Advertisement, ...], ofports: list[int]) -> None:
+    async def _send_advertisements(
+        self, advertisements: tuple[Advertisement, ...], ofports: list[int]
+    ) -> None:
         for advertisement in advertisements:
             frame = encode_advertisement(advertisement)
             for at in range(0, len(ofports), PORTS_AT_ONCE):
@@ -171,7 +182,7 @@ def _started_schedule() -> Schedule:
     return schedule
 
 
-def _own(port: Port) -> Own:
+def _ipv6_subnets_of(port: Port) -> Own:
     """Return the subnets of a port's IPv6 addresses; none for a container, whose engine sets its routes.
 
     Docker fails to start a container that has taken a default route from an advertisement before.
@@ -181,11 +192,11 @@ def _own(port: Port) -> Own:
     return frozenset(fixed.subnet for fixed in port.addresses if ":" in fixed.address)
 
 
-def _advertisements(lens: Lens, of: tuple[str, Own]) -> tuple[Advertisement, ...]:
-    id, own = of
+def _advertisements(lens: Lens, audience: tuple[str, Own]) -> tuple[Advertisement, ...]:
+    id, subnets = audience
     network = lens.network(id)
     if network is None:
         return ()
     return advertisements_of(
-        network, with_resolvers(lens, network), lens.interfaces_on(id), lens.mtu_bytes(network), own=own
+        network, with_resolvers(lens, network), lens.interfaces_on(id), lens.mtu_bytes(network), own=subnets
     )

@@ -84,10 +84,10 @@ class UplinkAnnouncements(Part):
         """Run for ever."""
         await self._ready()
         view = self._engine.view
-        self._dirty.update((Key("exit", each.id), None) for each in view.all(HostSnatAddresses))
-        self._dirty.update((Key("floating", each.id), None) for each in view.all(FloatingAddress))
-        self._dirty.update((Key("router", each.id), None) for each in view.all(Router))
-        self._dirty.update((Key("station", each.port), None) for each in view.all(Attachment))
+        self._dirty.update((Key("exit", snat.id), None) for snat in view.all(HostSnatAddresses))
+        self._dirty.update((Key("floating", floating.id), None) for floating in view.all(FloatingAddress))
+        self._dirty.update((Key("router", router.id), None) for router in view.all(Router))
+        self._dirty.update((Key("station", attachment.port), None) for attachment in view.all(Attachment))
         while True:
             self._wake.clear()
             await self._announce_new()
@@ -116,7 +116,7 @@ class UplinkAnnouncements(Part):
             if count % PORTION == PORTION - 1:
                 await asyncio.sleep(0)
             before = self._here.get(owner, frozenset())
-            after = self._of(owner)
+            after = self._bindings_of(owner)
             for binding in sorted(after - before):
                 self.announce(*binding)
             if after:
@@ -124,21 +124,23 @@ class UplinkAnnouncements(Part):
             else:
                 self._here.pop(owner, None)
 
-    def _of(self, owner: Key) -> frozenset[AddressBinding]:
+    def _bindings_of(self, owner: Key) -> frozenset[AddressBinding]:
         """Return an owner's addresses here now, and note the records that they depend on."""
         lens = Lens(self._engine.view)
         bindings = _OWNERS[owner.kind](lens, owner.id)
-        found = frozenset(each for each in bindings if not lens.withheld(f"{each.network}/{each.address}"))
+        usable = frozenset(
+            binding for binding in bindings if not lens.withheld(f"{binding.network}/{binding.address}")
+        )
         # Note nothing for a removed owner: it becomes dirty itself when it returns.
         self._readers.remember(owner, lens.reads - {owner} if self._engine.view.is_owner(owner) else ())
-        return found
+        return usable
 
     async def _send_due(self) -> None:
         count = 0
         while self._due and self._due[0][0] <= self._clock():
             _, _, binding = heapq.heappop(self._due)
             uplink = uplink_to(self._engine.view, binding.network)
-            if uplink is not None and any(binding in each for each in self._here.values()):
+            if uplink is not None and any(binding in bindings for bindings in self._here.values()):
                 frame = encode_announcement(Announcement(binding.mac, binding.address))
                 await self._send(frame, output(uplink))
             count += 1
@@ -152,27 +154,27 @@ def uplink_to(view: View, network: str) -> int | None:
     return None if known is None or uplinks is None else uplinks.to(known)
 
 
-def _of_exit(lens: Lens, id: str) -> Iterator[AddressBinding]:
+def _snat_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     network = id.partition("/")[0]
     here = outside(lens, network)
     if here is not None and here.exit.id == id:
-        yield from (AddressBinding(network, each.address, here.exit.mac) for each in here.exit.addresses)
+        yield from (AddressBinding(network, snat.address, here.exit.mac) for snat in here.exit.addresses)
 
 
-def _of_floating(lens: Lens, id: str) -> Iterator[AddressBinding]:
+def _floating_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     floating = lens.floating(id)
     if floating is not None and (floating_here(lens, id) is not None or has_it(lens, floating)):
         yield AddressBinding(floating.network, floating.address, floating.mac)
 
 
-def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
+def _endpoint_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     """Its addresses on a physical network, and those that are routed untranslated: its host answers there."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
     network = lens.network(endpoint.network)
     if network is not None and lens.uplink(network) is not None and not endpoint.is_bare_metal:
-        yield from (AddressBinding(network.id, each, endpoint.mac_of(each)) for each in endpoint.ips)
+        yield from (AddressBinding(network.id, address, endpoint.mac_of(address)) for address in endpoint.ips)
     for interface, _, gateway in gateways_on(lens, endpoint.network):
         is_routed = interface.version == 6 and gateway.is_routed(interface.prefix)
         here = outside(lens, gateway.network) if is_routed else None
@@ -184,7 +186,7 @@ def _of_endpoint(lens: Lens, id: str) -> Iterator[AddressBinding]:
                 yield AddressBinding(here.network.id, address, here.exit.mac)
 
 
-def _of_router(lens: Lens, id: str) -> Iterator[AddressBinding]:
+def _router_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     """Its own addresses, where this host is the first of its gateway hosts that lives."""
     router = lens.router(id)
     gateway = None if router is None else router.gateway
@@ -194,4 +196,9 @@ def _of_router(lens: Lens, id: str) -> Iterator[AddressBinding]:
     yield from (AddressBinding(external.id, each.address, gateway.mac) for each in gateway.addresses)
 
 
-_OWNERS = {"exit": _of_exit, "floating": _of_floating, "router": _of_router, "station": _of_endpoint}
+_OWNERS = {
+    "exit": _snat_bindings,
+    "floating": _floating_bindings,
+    "router": _router_bindings,
+    "station": _endpoint_bindings,
+}

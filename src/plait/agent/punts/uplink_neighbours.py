@@ -72,8 +72,8 @@ class UplinkNeighbours(Part):
 
     def missing(self, punted: Punted) -> None:
         """Resolve the neighbour that a packet has to go to, because the switch does not know its MAC."""
-        network = self._network(punted.vni)
-        source, next_hop = _ends(punted)
+        network = self._network_by_vni(punted.vni)
+        source, next_hop = _source_and_next_hop(punted)
         mac = punted.frame[6:12].hex(":")
         where = Where(network.id, str(next_hop))
         if not self._is_on_link(network.id, next_hop):
@@ -81,14 +81,18 @@ class UplinkNeighbours(Part):
         sender = Sender(mac, str(source))
         if not self._is_on_link(network.id, source):
             version = next_hop.version
-            sender = self._own(network.id, version) or self._router(network.id, mac, version) or sender
+            sender = (
+                self._own_address(network.id, version)
+                or self._router_address(network.id, mac, version)
+                or sender
+            )
         self._neighbours.missing(where, sender, punted.frame, monotonic())
         self._wake.set()
 
     def receive_answer(self, punted: Punted) -> None:
         """Take a neighbour's answer, or its announcement."""
         answer = decode_answer(punted.frame)
-        self._neighbours.receive_answer(self._network(punted.vni).id, answer, monotonic())
+        self._neighbours.receive_answer(self._network_by_vni(punted.vni).id, answer, monotonic())
         self._wake.set()
 
     async def run(self) -> None:
@@ -99,12 +103,12 @@ class UplinkNeighbours(Part):
             self._neighbours.recall(Where(known.network, known.address), known.mac, now)
         self._is_swept = False
         while True:
-            self._sweep()
+            self._forget_unreachable()
             now = monotonic()
             if self._neighbours.due(now):
-                self._neighbours.confirm(await self._used(), now)
+                self._neighbours.confirm(await self._packets_by_neighbour(), now)
             self._neighbours.tick(now)
-            await self._carry_out()
+            await self._apply_output()
             await wait_until(self._wake, self._neighbours.next_deadline())
             self._wake.clear()
 
@@ -113,7 +117,7 @@ class UplinkNeighbours(Part):
             self._is_swept, self._external = False, None
             self._wake.set()
 
-    def _sweep(self) -> None:
+    def _forget_unreachable(self) -> None:
         """Forget neighbours on networks that this host has no uplink to any more."""
         if self._is_swept:
             return
@@ -123,12 +127,12 @@ class UplinkNeighbours(Part):
             if network is None or network.physical is None:
                 self._neighbours.forget(Where(known.network, known.address))
 
-    async def _carry_out(self) -> None:
+    async def _apply_output(self) -> None:
         """Carry out the state machine's output. All neighbours learned in one turn enter the view at once."""
         output = self._neighbours.take_output()
         changes = []
-        for each in output:
-            match each:
+        for action in output:
+            match action:
                 case Learned(where, mac):
                     log.info("neighbour outside", network=where.network, address=where.address, mac=mac)
                     record = Neighbour(where.network, where.address, mac)
@@ -138,31 +142,31 @@ class UplinkNeighbours(Part):
                     changes.append(Change(Neighbour, f"{where.network}/{where.address}", None))
         if changes:
             self._engine.change(changes)
-        for count, each in enumerate(output):
+        for count, action in enumerate(output):
             if count % PORTION == PORTION - 1:
                 await asyncio.sleep(0)
-            match each:
+            match action:
                 case SendQuery():
-                    await self._ask(each)
+                    await self._send_request(action)
                 case Pass(where, mac, frame):
-                    await self._put_out(where.network, frame, to=mac)
+                    await self._send_on_uplink(where.network, frame, to=mac)
                 case Unreachable(where, frame):
                     await self._send_unreachable(where, frame)
 
-    async def _ask(self, asked: SendQuery) -> None:
+    async def _send_request(self, asked: SendQuery) -> None:
         version = ip_address(asked.where.address).version
         # Confirm from the host's own address: the endpoint whose packet asked first may be gone.
-        own = self._own(asked.where.network, version) if asked.mac is not None else None
-        sender = own or asked.sender
+        own_address = self._own_address(asked.where.network, version) if asked.mac is not None else None
+        sender = own_address or asked.sender
         view, network = self._engine.view, asked.where.network
         if sender is None or view.get(WithheldAddress, f"{network}/{sender.address}") is not None:
             # A gateway host may have no address there, and no neighbour may learn our MAC for a withheld one.
             mac = mac_of(f"{view.host}/{network}")
             link_local = IPv6Address(link_local_number(mac_number(mac)))
             sender = Sender(mac, "0.0.0.0" if version == 4 else str(link_local))
-        await self._put_out(network, encode_question(sender, asked.where.address, to_mac=asked.mac))
+        await self._send_on_uplink(network, encode_question(sender, asked.where.address, to_mac=asked.mac))
 
-    async def _put_out(self, network: str, frame: bytes, *, to: str | None = None) -> None:
+    async def _send_on_uplink(self, network: str, frame: bytes, *, to: str | None = None) -> None:
         uplink = uplink_to(self._engine.view, network)
         if uplink is not None:
             away = b"" if to is None else set_field("eth_dst", mac_number(to))
@@ -171,13 +175,13 @@ class UplinkNeighbours(Part):
     async def _send_unreachable(self, where: Where, frame: bytes) -> None:
         """Send an error in by the uplink, like an external router, so that it is translated."""
         network = self._engine.view.get(Network, where.network)
-        own = self._own(where.network, ip_address(where.address).version)
+        own_address = self._own_address(where.network, ip_address(where.address).version)
         with suppress(MalformedMessage):
             about = offender(frame)
-            if network is None or own is None or about is None:
+            if network is None or own_address is None or about is None:
                 return
-            mac = bytes.fromhex(own.mac.replace(":", ""))
-            source = ip_address(own.address).packed
+            mac = bytes.fromhex(own_address.mac.replace(":", ""))
+            source = ip_address(own_address.address).packed
             error = icmp_error(
                 IcmpError.NO_HOST, about, source_mac=mac, source=source, to_mac=about.source_mac
             )
@@ -185,40 +189,42 @@ class UplinkNeighbours(Part):
             # (seen with Open vSwitch 3.1), so it enters behind that port.
             await self._send(error, NETWORK.set(network.vni) + resubmit(Table.ENTER))
 
-    async def _used(self) -> Mapping[Where, int]:
+    async def _packets_by_neighbour(self) -> Mapping[Where, int]:
         counts = await self._counts()
         ids = {network.vni: network.id for network in self._engine.view.all(Network)}
         return {Where(ids[vni], address): packets for (vni, address), packets in counts.items() if vni in ids}
 
-    def _network(self, vni: int) -> Network:
+    def _network_by_vni(self, vni: int) -> Network:
         if self._external is None:
             networks = self._engine.view.all(Network)
-            self._external = {each.vni: each for each in networks if each.physical is not None}
+            self._external = {network.vni: network for network in networks if network.physical is not None}
         if (network := self._external.get(vni)) is None:
             raise MalformedMessage("metadata", 0, f"no external network has VNI {vni}")
         return network
 
-    def _own(self, network: str, version: int) -> Sender | None:
+    def _own_address(self, network: str, version: int) -> Sender | None:
         """This host's own address on an external network."""
         exit = self._engine.view.get(HostSnatAddresses, f"{network}/{self._engine.view.host}")
         address = exit.address(version) if exit is not None else None
         return None if exit is None or address is None else Sender(exit.mac, address)
 
-    def _router(self, network: str, mac: str, version: int) -> Sender | None:
+    def _router_address(self, network: str, mac: str, version: int) -> Sender | None:
         """The address of the router that has a MAC on an external network."""
         routers = self._engine.view.members("gateways to", network).values()
-        gateways = (each.gateway for each in routers if isinstance(each, Router) and each.gateway)
-        address = next((each.address(version) for each in gateways if each.mac == mac), None)
+        gateways = (router.gateway for router in routers if isinstance(router, Router) and router.gateway)
+        address = next((gateway.address(version) for gateway in gateways if gateway.mac == mac), None)
         return None if address is None else Sender(mac, address)
 
     def _is_on_link(self, network: str, address: IPv4Address | IPv6Address) -> bool:
         """Whether an address is in a subnet there, or the gateway of one, which may lie outside."""
         members = self._engine.view.members("subnets", network).values()
-        subnets = [each for each in members if isinstance(each, Subnet)]
-        return any(address in ip_network(each.prefix) or str(address) == each.gateway for each in subnets)
+        subnets = [subnet for subnet in members if isinstance(subnet, Subnet)]
+        return any(
+            address in ip_network(subnet.prefix) or str(address) == subnet.gateway for subnet in subnets
+        )
 
 
-def _ends(punted: Punted) -> tuple[IPv4Address | IPv6Address, IPv4Address | IPv6Address]:
+def _source_and_next_hop(punted: Punted) -> tuple[IPv4Address | IPv6Address, IPv4Address | IPv6Address]:
     """The packet's source, and the neighbour that it goes to next. Raises MalformedMessage."""
     frame = punted.frame
     match int.from_bytes(frame[12:14], "big"):
@@ -237,5 +243,5 @@ async def packets_to_neighbours(switch: SwitchLink) -> dict[tuple[int, str], int
     if switch.connection is not None:
         with suppress(SwitchUnavailable, SwitchRefused):
             flows = await switch.connection.dump_flows(table=Table.UPLINK)
-            return {to: each.n_packets for each in flows if (to := neighbour_of(each.match)) is not None}
+            return {to: flow.n_packets for flow in flows if (to := neighbour_of(flow.match)) is not None}
     return {}

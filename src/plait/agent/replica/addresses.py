@@ -82,7 +82,8 @@ class HeldAddresses:
             free -= {fixed.address for fixed, port in self._of_removed_ports() if port.groups}
         unused = sorted(free - used.keys(), key=addresses.number)
         return next(
-            iter(unused or [each for each in sorted(used, key=used.__getitem__) if each in free]), None
+            iter(unused or [address for address in sorted(used, key=used.__getitem__) if address in free]),
+            None,
         )
 
     def note_use(self, port: Port, asked: Collection[str] = ()) -> None:
@@ -99,9 +100,9 @@ class HeldAddresses:
         kept: set[str] = set()
         for id, subnet in subnets.items():
             free, usage, pool = self.free(id), self._usage.get(id, _Usage()), addresses.space(subnet)
-            used = [each for each in sorted(usage.used, key=usage.used.__getitem__) if each in free]
-            unused = (each for each in free - usage.used.keys() if addresses.number(each) in pool)
-            kept.update(f"{id}/{each}" for each in (*unused, *used[-max(MIN_SPARES, usage.peak) :]))
+            used = [address for address in sorted(usage.used, key=usage.used.__getitem__) if address in free]
+            unused = (address for address in free - usage.used.keys() if addresses.number(address) in pool)
+            kept.update(f"{id}/{address}" for address in (*unused, *used[-max(MIN_SPARES, usage.peak) :]))
         prefix = keys.spare.prefix(self._host)
         idle = {rest for rest in records.values(prefix) if keys.ADDRESSES + rest not in records.items}
         records.change(dict.fromkeys(prefix + rest for rest in sorted(idle - kept)))
@@ -130,9 +131,9 @@ class HeldAddresses:
                 wanted = min(wanted, (pool.size - claimed + unused) // _SHARE_OF_FREE)
             if wanted > unused:
                 with suppress(IntentError, Invalid):  # The subnet is full or deleted by now.
-                    await self._claim(subnet, min(wanted - unused, _TOGETHER))
+                    await self._claim_spares(subnet, min(wanted - unused, _TOGETHER))
 
-    async def _claim(self, subnet: Subnet, count: int) -> None:
+    async def _claim_spares(self, subnet: Subnet, count: int) -> None:
         draft = PortDraft(PortSpec(network=subnet.network, subnets=(subnet.id,) * count), 0)
         searches = AddressSearches(self._replica, may_recall=False)
 

@@ -147,7 +147,7 @@ class OwnPorts(Part):
     ) -> Port:
         async def from_held(intent: Intent) -> Port | None:
             async with self._choosing:
-                held = self._held(spec, await load(self.records, project, spec.network))
+                held = self._with_held_addresses(spec, await load(self.records, project, spec.network))
                 return None if held is None else await make(intent, held)
 
         if (port := await self.locally(project, from_held)) is None:
@@ -162,7 +162,7 @@ class OwnPorts(Part):
         self.addresses.note_use(port, spec.addresses or ())
         return port
 
-    def _held(self, spec: PortSpec, view: NetworkView) -> PortSpec | None:
+    def _with_held_addresses(self, spec: PortSpec, view: NetworkView) -> PortSpec | None:
         """Return `spec` with addresses that the host holds; None if it lacks one."""
         chosen, autonomous = [], []
         for address in map(spelling.address, spec.addresses or ()):
@@ -172,13 +172,13 @@ class OwnPorts(Part):
         for subnets in candidate_subnets(spec, view):
             if subnets[0].is_autonomous:
                 autonomous.append(subnets[0].id)
-            elif (held := self._choose(spec, subnets)) is None:
+            elif (held := self._choose_address(spec, subnets)) is None:
                 return None
             else:
                 chosen.append(held)
         return replace(spec, addresses=tuple(chosen), subnets=tuple(autonomous))
 
-    def _choose(self, spec: PortSpec, subnets: Sequence[Subnet]) -> str | None:
+    def _choose_address(self, spec: PortSpec, subnets: Sequence[Subnet]) -> str | None:
         held = next(filter(None, (self.addresses.choose(subnet, spec.preferred) for subnet in subnets)), None)
         # An auxiliary port leaves the spare addresses to containers, unless it can't get another.
         return None if spec.is_auxiliary and held not in spec.preferred and not self.replica.outage else held

@@ -99,12 +99,12 @@ class ReplicaRecords(MemoryStore):
 
     def reachable(self, roots: Iterable[str]) -> set[str]:
         """Return these prefixes, and all that their records refer to in any number of steps."""
-        found, new = set[str](), set(roots)
+        reached, new = set[str](), set(roots)
         while new:
-            found |= new
+            reached |= new
             references = (named for prefix in new for named in self._references.get(prefix, {}).values())
-            new = set[str]().union(*references) - found
-        return found
+            new = set[str]().union(*references) - reached
+        return reached
 
     # -- the real store's side
 
@@ -114,7 +114,7 @@ class ReplicaRecords(MemoryStore):
         stored = self.stored.setdefault(prefix, {})
         changes = {key: value for key, value in changes.items() if stored.get(key) != value}
         for key, value in changes.items():
-            _assign(stored, key, value)
+            _set_or_remove(stored, key, value)
             entries.append((_STORED + key, value))
             if value is not None and key in self.pending:
                 entries.append(self._set_pending(key, replace(self.pending[key], is_new=False)))
@@ -193,18 +193,18 @@ class ReplicaRecords(MemoryStore):
 
     def notes(self, topic: str, kind: type[T]) -> dict[str, T]:
         """Return the notes of a topic by their names. They are on disk, and never reach the store."""
-        found = {}
+        matching = {}
         for key, value in self._notes.items():
             if key.startswith(f"{topic}/"):
                 with suppress(msgspec.DecodeError):
-                    found[key.removeprefix(f"{topic}/")] = msgspec.json.decode(value, type=kind)
-        return found
+                    matching[key.removeprefix(f"{topic}/")] = msgspec.json.decode(value, type=kind)
+        return matching
 
     def note(self, topic: str, name: str, value: object) -> None:
         """Save a note; None removes it."""
         key, encoded = f"{topic}/{name}", None if value is None else msgspec.json.encode(value)
         if self._notes.get(key) != encoded:
-            _assign(self._notes, key, encoded)
+            _set_or_remove(self._notes, key, encoded)
             self._update((), [(_NOTE + key, encoded)])
 
     # -- the local store
@@ -223,7 +223,7 @@ class ReplicaRecords(MemoryStore):
         self._update({*of(_STORED), *self.pending}, ())
 
     def _set_pending(self, key: str, pending: Pending | None) -> tuple[str, bytes | None]:
-        _assign(self.pending, key, pending)
+        _set_or_remove(self.pending, key, pending)
         return _PENDING + key, None if pending is None else msgspec.json.encode(pending)
 
     def _update(self, changed: Collection[str], entries: Sequence[tuple[str, bytes | None]]) -> None:
@@ -231,7 +231,7 @@ class ReplicaRecords(MemoryStore):
             self._disk.save(entries)
         for key in changed:
             if prefix := self.prefix_of(key):
-                _assign(self._references[prefix], key, set(self._named_by(key)) - {prefix} or None)
+                _set_or_remove(self._references[prefix], key, set(self._named_by(key)) - {prefix} or None)
         self._derive({self._service_folder(key) or key for key in changed})
         for watcher in self.watchers if entries else ():
             watcher(changed)
@@ -252,11 +252,15 @@ class ReplicaRecords(MemoryStore):
         """Update all local records that follow from these keys or services, in one commit."""
         touched: set[str] = set()
         for source in sources:
-            own = self._service(source) if source.startswith(keys.SERVICES) else self._record(source)
-            before, after = self._yields.get(source, {}), dict(self._with_claims(own))
-            _assign(self._yields, source, after or None)
+            derived = (
+                self._service_records(source)
+                if source.startswith(keys.SERVICES)
+                else self._local_record(source)
+            )
+            before, after = self._yields.get(source, {}), dict(self._with_claims(derived))
+            _set_or_remove(self._yields, source, after or None)
             for key in before.keys() | after.keys():
-                _assign(self._sources.setdefault(key, {}), source, after.get(key))
+                _set_or_remove(self._sources.setdefault(key, {}), source, after.get(key))
                 touched.add(key)
         writes: list[Write] = []
         for key in sorted(touched):
@@ -274,16 +278,16 @@ class ReplicaRecords(MemoryStore):
             thing = _decoded(key, value)
             is_object = object_at(key) is not None or isinstance(thing, Port | Publication)
             if thing is not None and is_object and scope.concerns(self.host, thing):
-                yield from (each for each in records_of(thing).items() if each[0].startswith(_DERIVED))
+                yield from (record for record in records_of(thing).items() if record[0].startswith(_DERIVED))
 
-    def _record(self, key: str) -> Records:
+    def _local_record(self, key: str) -> Records:
         value = self.stored_value(key)
         if key in self.pending:
             with suppress(Invalid):  # The view reports an unreadable record.
                 value = self.pending[key].applied_to(value)
         return {} if value is None else {key: value}
 
-    def _service(self, folder: str) -> Records:
+    def _service_records(self, folder: str) -> Records:
         stored = self.stored.get(folder, {})
         newer = {key: pending.value for key, pending in self.pending.items() if key.startswith(folder)}
         for announced in self._announced.get(folder, {}).values():
@@ -310,7 +314,7 @@ def _decoded(key: str, value: bytes | None) -> Entity | None:
     return None
 
 
-def _assign(values: dict[str, T], key: str, value: T | None) -> None:
+def _set_or_remove(values: dict[str, T], key: str, value: T | None) -> None:
     if value is None:
         values.pop(key, None)
     else:

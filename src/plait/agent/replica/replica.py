@@ -11,7 +11,7 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
-from plait.agent.feeds.sources import put_back
+from plait.agent.feeds.sources import restore_port_copies
 from plait.agent.replica import scope
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
@@ -76,7 +76,7 @@ class Replica(Store):
 
     @property
     def is_complete(self) -> bool:
-        return self._scope() <= self._revisions.keys()
+        return self._needed_prefixes() <= self._revisions.keys()
 
     def has(self, prefix: str) -> bool:
         return prefix in self.records.stored
@@ -93,12 +93,12 @@ class Replica(Store):
 
     async def complete(self) -> None:
         """Read the prefixes that are new in the scope; usually there is none. Raises StoreError."""
-        while missing := self._scope() - self._revisions.keys():
-            await self._read(missing)
+        while missing := self._needed_prefixes() - self._revisions.keys():
+            await self._read_prefixes(missing)
 
     async def refresh(self) -> None:
         """Read all prefixes, because a watch may be behind a user's last command. Raises StoreError."""
-        await self._read(self._scope())
+        await self._read_prefixes(self._needed_prefixes())
         await self.complete()
 
     async def run(self) -> None:
@@ -108,23 +108,23 @@ class Replica(Store):
             while True:
                 self._changed.clear()
                 await self._complete_eventually()
-                wanted = self._scope()
+                wanted = self._needed_prefixes()
                 for prefix in followers.keys() - wanted:
                     followers.pop(prefix).cancel()
-                self._forget(self.records.stored.keys() - wanted)
+                self._forget_prefixes(self.records.stored.keys() - wanted)
                 for prefix, first in read_together(self._store.snapshots, wanted - followers.keys()).items():
-                    followers[prefix] = tasks.create_task(self._follow(prefix, first))
+                    followers[prefix] = tasks.create_task(self._follow_prefix(prefix, first))
                 self.ready.set()
                 await self._changed.wait()
 
-    def _scope(self) -> set[str]:
+    def _needed_prefixes(self) -> set[str]:
         records = self.records
         has_own = records.pending or records.stored.get(keys.spare.prefix(records.host))
         if not (self.is_needed or self._roots or has_own):
             return set()
         return records.reachable(scope.of_host(records.host).union(*self._roots.values()))
 
-    def _forget(self, prefixes: Collection[str]) -> None:
+    def _forget_prefixes(self, prefixes: Collection[str]) -> None:
         for prefix in prefixes:
             self._revisions.pop(prefix, None)
             self._newer.pop(prefix, None)
@@ -154,7 +154,7 @@ class Replica(Store):
 
     # -- learning
 
-    async def _read(self, prefixes: Iterable[str]) -> None:
+    async def _read_prefixes(self, prefixes: Iterable[str]) -> None:
         if not self._is_identified:
             identity = identity_in(await self._store.snapshot(keys.STORE_IDENTITY))
             known = {"identity": "" if identity is None else encode(replace(identity, seal=None)).decode()}
@@ -163,26 +163,26 @@ class Replica(Store):
                 self.records.note(_STORE, "identity", known["identity"])
             self._is_identified = True
         for portion in portions(sorted(prefixes), TOGETHER):
-            for prefix, found in zip(portion, await self._store.snapshots(portion), strict=True):
-                values = {key: item.value for key, item in found.items.items()}
-                await self._learn(prefix, found.revision, values, is_full=True)
+            for prefix, snapshot in zip(portion, await self._store.snapshots(portion), strict=True):
+                values = {key: item.value for key, item in snapshot.items.items()}
+                await self._learn_prefix(prefix, snapshot.revision, values, is_full=True)
 
-    async def _follow(self, prefix: str, first: SharedSnapshots | None) -> None:
+    async def _follow_prefix(self, prefix: str, first: SharedSnapshots | None) -> None:
         async for _ in Retry():
             try:
                 async with aclosing(follow(self._store, prefix, first=first)) as events:
                     async for event in events:
                         if isinstance(event, Full):
-                            await self._learn(prefix, event.revision, event.items, is_full=True)
+                            await self._learn_prefix(prefix, event.revision, event.items, is_full=True)
                         elif isinstance(event, Changes):
                             values = {change.key: change.value for change in event.changes}
-                            await self._learn(prefix, event.revision, values, is_full=False)
+                            await self._learn_prefix(prefix, event.revision, values, is_full=False)
                         elif prefix == self._bound:
                             self._set_outage(event.reason if isinstance(event, Unavailable) else "")
             except StoreError:
                 first = None
 
-    async def _learn(self, prefix: str, revision: Revision, values: Values, *, is_full: bool) -> None:
+    async def _learn_prefix(self, prefix: str, revision: Revision, values: Values, *, is_full: bool) -> None:
         def whole() -> Values:
             return {**dict.fromkeys(self.records.stored.get(prefix, ())), **values} if is_full else values
 
@@ -190,7 +190,7 @@ class Replica(Store):
             # See `feeds/sources.py`, rule 2.
             removed = (key.removeprefix(prefix) for key, value in whole().items() if value is None)
             ports = list(filter(None, map(self.records.port, removed)))
-            kept = await put_back(self._store, self.records.host, ports)
+            kept = await restore_port_copies(self._store, self.records.host, ports)
             values = {**values, **{prefix + id: value for id, value in kept.items()}}
         if revision < self._revisions.get(prefix, ABSENT):
             return
@@ -214,14 +214,14 @@ class Replica(Store):
 
     async def verify(self, wanted: Sequence[str]) -> Snapshot:
         """As `get`, and the records take over the answer."""
-        found = await self.get(wanted)
-        values = {key: item.value for key, item in found.items.items()}
-        self._learn_keys(found.revision, dict.fromkeys(wanted) | values)
-        return found
+        snapshot = await self.get(wanted)
+        values = {key: item.value for key, item in snapshot.items.items()}
+        self._learn_keys(snapshot.revision, dict.fromkeys(wanted) | values)
+        return snapshot
 
     # -- the store contract
 
-    async def _available(self) -> Store:
+    async def _available_store(self) -> Store:
         """Return the store. In an outage, wait only until the watches have tried once more."""
         if self.outage:
             await wait_at_most(self._answers, 1.5 * LAST_RETRY_S)
@@ -230,7 +230,7 @@ class Replica(Store):
         return self._store
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        outcome = await (await self._available()).commit(compares, writes)
+        outcome = await (await self._available_store()).commit(compares, writes)
         if isinstance(outcome, Committed) and self._revisions:
             self._learn_keys(
                 outcome.revision, {w.key: w.value if isinstance(w, Put) else None for w in writes}
@@ -238,13 +238,13 @@ class Replica(Store):
         return outcome
 
     async def snapshots(self, prefixes: Sequence[str]) -> list[Snapshot]:
-        return await (await self._available()).snapshots(prefixes)
+        return await (await self._available_store()).snapshots(prefixes)
 
     async def first(self, prefix: str, count: int) -> Snapshot:
-        return await (await self._available()).first(prefix, count)
+        return await (await self._available_store()).first(prefix, count)
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
-        return await (await self._available()).get(keys)
+        return await (await self._available_store()).get(keys)
 
     def watch(self, prefix: str, after: Revision) -> AsyncGenerator[Batch, None]:
         return self._store.watch(prefix, after)

@@ -20,7 +20,7 @@ _FOLDERS = (keys.NETWORKS, keys.ROUTERS, keys.GROUPS, keys.ADDRESS_GROUPS, keys.
 
 def of_host(host: str) -> set[str]:
     """Return the prefixes from which all others follow."""
-    return {keys.EXTERNAL, *(each.prefix(host) for each in (keys.bound, keys.docker, keys.spare, keys.exit))}
+    return {keys.EXTERNAL, *(kind.prefix(host) for kind in (keys.bound, keys.docker, keys.spare, keys.exit))}
 
 
 def of_network(project: str, network: str) -> tuple[str, str]:

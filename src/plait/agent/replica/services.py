@@ -22,7 +22,9 @@ def with_backends(
     """Return a service and all its backends. `announced`: by port id; None for one that was removed."""
     before = {backend.key: backend for backend in stored}
     backends, slots = dict(before), Slots(service, before.values())
-    newest = 1 + max((each.declared.sequence for each in before.values() if each.declared), default=0)
+    newest = 1 + max(
+        (backend.declared.sequence for backend in before.values() if backend.declared), default=0
+    )
     for port, backend in sorted(announced.items()):
         known = before.get(port)
         if backend is None:

@@ -109,8 +109,8 @@ class Writer:
     async def _write_port(self, key: str, change: Pending) -> None:
         async def make(failed: Failed) -> Plan[None]:
             nonlocal change
-            found = (await self._store.verify([key])).items
-            stored = found[key].value if key in found else None
+            items = (await self._store.verify([key])).items
+            stored = items[key].value if key in items else None
             if (latest := self._records.pending[key]).value is None:
                 return Plan(None)
             change = latest
@@ -118,7 +118,7 @@ class Writer:
                 return Plan(None)
             before, after = None if stored is None else decode(Port, stored), decode(Port, value)
             compares, writes = await self._plan_port(before, after)
-            return Plan(None, (as_read(found, key), *compares), writes)
+            return Plan(None, (as_read(items, key), *compares), writes)
 
         id = key.rpartition("/")[2]
         try:
@@ -135,17 +135,21 @@ class Writer:
         had = {} if before is None else records_of(before)
         needed = sorted(set(relations.port_needs(port)) - set(relations.port_needs(before) if before else ()))
         claims = [k for k in records_of(port) if k not in had and (has_trait(k, CLAIM) or k == key_of(port))]
-        found = await read_all(self._store, [*needed, *claims])
-        if (fitted := await self._fitted(before, port, found, set(needed) - found.keys())) != port:
+        stored = await read_all(self._store, [*needed, *claims])
+        if (
+            fitted := await self._resolve_conflicts(before, port, stored, set(needed) - stored.keys())
+        ) != port:
             return await self._plan_port(before, fitted)
         compares, writes = ([], []) if before is None else await readdressed(self._store, before, port)
-        for claim in found.keys() & claims:
-            await self._refuse_foreign(claim, found[claim].value)
+        for claim in stored.keys() & claims:
+            await self._refuse_foreign(claim, stored[claim].value)
             writes.append(Delete(spares.spare_key(self._host, claim)))
-        compares += (as_read(found, key) for key in (*needed, *claims))
-        return compares, [*writes, *_difference(had, records_of(port))]
+        compares += (as_read(stored, key) for key in (*needed, *claims))
+        return compares, [*writes, *_writes_between(had, records_of(port))]
 
-    async def _fitted(self, before: Port | None, port: Port, found: Items, missing: set[str]) -> Port:
+    async def _resolve_conflicts(
+        self, before: Port | None, port: Port, found: Items, missing: set[str]
+    ) -> Port:
         """Return a port with another name if its own is taken, and closed if one of its groups is deleted."""
         if any(key.startswith(keys.NETWORKS) for key in missing):
             raise _Lost("its network or subnet was deleted", "create it again")
@@ -167,8 +171,8 @@ class Writer:
         if owner == spares.owner(self._host):
             return
         kind, *_, value = claim.removeprefix(keys.ALLOCATIONS).split("/")
-        what = f"{_CLAIMED.get(kind, kind)} {value}"
-        error = await names.claimed_error(self._store, claim, owner, what, "wait a moment")
+        claimed = f"{_CLAIMED.get(kind, kind)} {value}"
+        error = await names.claimed_error(self._store, claim, owner, claimed, "wait a moment")
         bound = keys.bound(self._host, owner.decode())
         # A port of this host without a link is about to be removed.
         if spares.holder(owner) or (await self._store.verify([bound])).items:
@@ -177,8 +181,8 @@ class Writer:
 
     async def _retire_port(self, key: str, change: Pending) -> None:
         async def make(failed: Failed) -> Plan[None]:
-            found = (await self._store.verify([key])).items
-            if key not in found or (port := decode(Port, found[key].value)) == (retired := _retired(port)):
+            items = (await self._store.verify([key])).items
+            if key not in items or (port := decode(Port, items[key].value)) == (retired := _retired(port)):
                 return Plan(None)
             records, uses = records_of(retired), await uses_of(self._store, port.id)
             for fixed in port.addresses:
@@ -186,15 +190,15 @@ class Writer:
                 records[keys.spare(self._host, fixed.subnet, fixed.address)] = port.network.encode()
             if uses.publications:
                 published = Intent(self._store, project=port.project).published
-                await published.unpublish_all([each.id for each in uses.publications])
+                await published.unpublish_all([publication.id for publication in uses.publications])
                 uses = await uses_of(self._store, port.id)
-            writes = _difference(records_of(port), records)
+            writes = _writes_between(records_of(port), records)
             for use in uses.found:
                 if isinstance(use.thing, Backend):
                     writes.append(Put(use.key, encode(replace(use.thing, ips=()))))
                 elif isinstance(use.thing, FloatingAddress | Publication):
                     writes += use.release()
-            return Plan(None, (as_read(found, key), *uses.compares), writes)
+            return Plan(None, (as_read(items, key), *uses.compares), writes)
 
         await carry_out(self._store, make, f"port {key.rpartition('/')[2]}")
 
@@ -235,20 +239,23 @@ class Writer:
         new = [
             thing for key in changes.keys() - stored.keys() if (thing := self._records.find(Publication, key))
         ]
-        related = {each: (*relations.publication_needs(each), *_numbers(each)) for each in new}
-        found = await read_all(self._store, {key for of_one in related.values() for key in of_one})
+        related = {
+            publication: (*relations.publication_needs(publication), *_port_number_claims(publication))
+            for publication in new
+        }
+        items = await read_all(self._store, {key for of_one in related.values() for key in of_one})
         for publication in new:
-            if not found.keys() >= set(relations.publication_needs(publication)):
+            if not items.keys() >= set(relations.publication_needs(publication)):
                 if keys.bound(self._host, publication.port or "") in self._records.pending:
                     del done[followed_key(publication)]
-            elif not found.keys().isdisjoint(_numbers(publication)):
+            elif not items.keys().isdisjoint(_port_number_claims(publication)):
                 del done[followed_key(publication)]
                 with self._refusal_noted():
                     number = f"{publication.number}/{publication.protocol}"
                     raise Taken(f"port {number} is published twice", "see 'plait published list'")
             else:
                 absent, puts = born(records_of(publication))
-                compares += (*absent, *(as_read(found, key) for key in related[publication]))
+                compares += (*absent, *(as_read(items, key) for key in related[publication]))
                 writes += puts
         return Plan(list(done), compares, writes)
 
@@ -275,12 +282,12 @@ def _retired(port: Port) -> Port:
     return replace(port, name=port.id, mac=mac, device=device, addresses=())
 
 
-def _difference(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[Write]:
+def _writes_between(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> list[Write]:
     puts = (Put(key, value) for key, value in after.items() if before.get(key) != value)
     return [*puts, *gone(before.keys() - after.keys())]
 
 
-def _numbers(publication: Publication) -> list[str]:
+def _port_number_claims(publication: Publication) -> list[str]:
     """Return the claims of a published port's number at its own host, and at all hosts."""
     number = publication.network, str(publication.protocol), publication.number
     return [keys.published(*number, holder) for holder in (publication.holder, None)]

@@ -52,8 +52,8 @@ class BarrierReport(CachePart):
         self._on_confirmed = on_confirmed
         self._early = {group.id: group for group in engine.view.all(Group) if group.barrier}
         """The security groups whose barriers rule 2 holds back."""
-        self._wanted = {each.id: each.barrier for each in engine.view.all(AddressGroup) if each.barrier}
-        self._admit()
+        self._wanted = {group.id: group.barrier for group in engine.view.all(AddressGroup) if group.barrier}
+        self._admit_complete_groups()
         self._confirmed: dict[str, int] = {}
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty)
@@ -77,7 +77,7 @@ class BarrierReport(CachePart):
             for part in self._parts.overriding(CachePart, CachePart.catch_up):
                 await part.catch_up()
             try:
-                await self._revalidated()
+                await self._wait_for_revalidation()
             except (AppctlError, Unreachable) as error:
                 log.log(retry.level, "rules can't be confirmed, trying again", reason=str(error))
                 await retry.pause()
@@ -101,10 +101,10 @@ class BarrierReport(CachePart):
                 self._wanted[id] = addresses.barrier
             else:
                 self._wanted.pop(id, None)
-        self._admit()
+        self._admit_complete_groups()
         self.confirmed()
 
-    def _admit(self) -> None:
+    def _admit_complete_groups(self) -> None:
         for group in list(self._early.values()):
             endpoints = ((self._engine.view.endpoint(port), groups) for port, groups in group.awaited)
             if all(endpoint is None or set(endpoint.groups) == set(groups) for endpoint, groups in endpoints):
@@ -115,7 +115,7 @@ class BarrierReport(CachePart):
         is_switch_ready = self._switch.connection is not None and not self._switch.is_cache_stale
         return engine.gate.is_open and engine.is_in_step and not engine.switch.refusals and is_switch_ready
 
-    async def _revalidated(self) -> None:
+    async def _wait_for_revalidation(self) -> None:
         """Wait until the switch has checked the kernel's cached flows, which the agent does not flush."""
         here = self._engine.view.get(LiveHost, self._engine.view.host)
         if self._rundir is not None and (here is None or here.datapath != USERSPACE):

@@ -133,9 +133,11 @@ class HostFailures(Part):
         view = self._engine.view
         if _has_agent(view.get(LiveHost, host)) or not _has_agent(view.get(LiveHost, view.host)):
             return False
-        own = view.host < host, view.host
+        own_rank = view.host < host, view.host
         # Most hosts find an earlier one after a few steps.
-        return not any((each.name < host, each.name) < own for each in view.all(LiveHost) if _has_agent(each))
+        return not any(
+            (other.name < host, other.name) < own_rank for other in view.all(LiveHost) if _has_agent(other)
+        )
 
 
 def _has_agent(host: LiveHost | None) -> bool:

@@ -82,10 +82,10 @@ class OwnRecords(ABC, Generic[R]):
 
     async def _write(self, fences: Mapping[str, Sequence[str]]) -> None:
         """Write the records of some ids, each fenced by its keys. After a conflict they stay unsettled."""
-        found = (await self._store.get([key for keys in fences.values() for key in keys])).items
-        due = {id: self._due(id, self._writing[id], found) for id in fences}
+        items = (await self._store.get([key for keys in fences.values() for key in keys])).items
+        due = {id: self._due(id, self._writing[id], items) for id in fences}
         writes = {id: write for id, write in due.items() if write is not None}
-        unchanged = [as_read(found, key) for id in writes for key in fences[id]]
+        unchanged = [as_read(items, key) for id in writes for key in fences[id]]
         if writes and isinstance(await self._store.commit(unchanged, list(writes.values())), Conflict):
             return
         for id, write in due.items():

@@ -60,7 +60,7 @@ class PortEvaluator:
         port = view.get(Port, id)
         if port is None:
             return GONE
-        if disabled := self._disabled(port):
+        if disabled := self._disabled_reason(port):
             # Wait until the switch has removed the flows that let the port's packets pass.
             return self._not_up(port, PortState.DOWN, disabled) if self._engine.is_in_step else None
         reason = self._device_problem(port)
@@ -89,7 +89,7 @@ class PortEvaluator:
             return self._not_up(port, PortState.ERROR, reason)
         if network.physical is not None:
             uplinks = view.get(Uplinks, "") or Uplinks()
-            if reason := self._cut_off(port, network, uplinks):
+            if reason := self._segment_problem(port, network, uplinks):
                 return self._not_up(port, PortState.ERROR, reason)
             if uplinks.to(network) is None:
                 return None
@@ -100,7 +100,7 @@ class PortEvaluator:
         failures = self._engine.compiler.failures
         if failures and (failed := [failures[owner] for owner in owners if owner in failures]):
             return self._not_up(port, PortState.ERROR, f"the port exceeds a limit of OpenFlow: {failed[0]}")
-        refused = self._refused(owners)
+        refused = self._refusal_reasons(owners)
         if refused:
             return self._not_up(
                 port, PortState.ERROR, f"the switch refuses {counted(len(refused), 'flow')}: {refused[0]}"
@@ -120,7 +120,7 @@ class PortEvaluator:
 
     # -- flows
 
-    def _refused(self, owners: Iterable[Key]) -> list[str]:
+    def _refusal_reasons(self, owners: Iterable[Key]) -> list[str]:
         """Return why the switch refuses these owners' flows, with one reason for each flow."""
         refusals = self._engine.switch.refusals
         if not refusals:
@@ -150,11 +150,11 @@ class PortEvaluator:
             self._of_policies[policy] = tuple(owners)
         return self._of_policies[policy]
 
-    def _cut_off(self, port: Port, network: Network, uplinks: Uplinks) -> str:
+    def _segment_problem(self, port: Port, network: Network, uplinks: Uplinks) -> str:
         """Return why a port is unreachable on this host's physical segment, and the remedy; else ""."""
         segment = uplinks.segment(network)
         if segment is None or physical_of(segment) not in dict(uplinks.ofports):
-            known = " or ".join(repr(physical_of(each)) for each in network.segments)
+            known = " or ".join(repr(physical_of(segment)) for segment in network.segments)
             return f"this host has no uplink to {known}: see option bridge_mappings"
         for fixed in port.addresses:
             subnet = self._engine.view.get(Subnet, fixed.subnet)
@@ -165,7 +165,7 @@ class PortEvaluator:
                 )
         return ""
 
-    def _disabled(self, port: Port) -> str:
+    def _disabled_reason(self, port: Port) -> str:
         """Return whether the port or its network is disabled, as a message with the remedy; else ""."""
         network = self._engine.view.get(Network, port.network)
         if not port.enabled and port.pod is not None and not port.groups:

@@ -221,7 +221,7 @@ class Reporting(ConnectionPart):
 
     async def _report(self, verdicts: dict[str, PortVerdict]) -> None:
         self._announcing = frozenset(verdicts)
-        self._doubt(
+        self._mark_uncertain(
             [self._announced[id] for id in self._to_repeat & verdicts.keys() if id in self._announced]
         )
         self._to_repeat -= verdicts.keys()
@@ -248,7 +248,7 @@ class Reporting(ConnectionPart):
             if verdict.endpoint is not None and self._announced.get(id) != verdict.endpoint
         ]
         if announce:
-            self._doubt(announce)
+            self._mark_uncertain(announce)
             await self._reach.announce(*announce)
             for announced in announce:
                 self._announced[announced.port] = announced
@@ -262,12 +262,12 @@ class Reporting(ConnectionPart):
             and (endpoint := self._announced.get(id) or self._maybe_announced.get(id)) is not None
         ]
         if withdraw:
-            self._doubt(withdraw)
+            self._mark_uncertain(withdraw)
             await self._reach.withdraw(*withdraw)
             for gone in withdraw:
                 del self._maybe_announced[gone.port]
 
-    def _doubt(self, endpoints: Iterable[Endpoint]) -> None:
+    def _mark_uncertain(self, endpoints: Iterable[Endpoint]) -> None:
         """Note that the planes may or may not have these, because a failed call may be partly applied."""
         for endpoint in endpoints:
             self._announced.pop(endpoint.port, None)
@@ -331,17 +331,17 @@ class Statuses(OwnRecords[PortStatus]):
         except StoreError:
             self._is_doubted = True
             raise
-        found: dict[str, PortStatus] = {}
+        statuses: dict[str, PortStatus] = {}
         for key, item in items.items():
             id = key.removeprefix(prefix)
             try:
-                found[id] = codec.decode(PortStatus, item.value)
+                statuses[id] = codec.decode(PortStatus, item.value)
             except Invalid as error:
                 log.warning("status record is unreadable, writing it anew", key=key, reason=str(error))
                 # Put in a status that differs from every real one, so that it is written again.
-                found[id] = PortStatus(port=id, host=self._engine.view.host, state=PortState.ERROR)
-        before, self._stored = self._stored, found
-        self._judge_again((before.keys() | found.keys()) - self._writing.keys())
+                statuses[id] = PortStatus(port=id, host=self._engine.view.host, state=PortState.ERROR)
+        before, self._stored = self._stored, statuses
+        self._judge_again((before.keys() | statuses.keys()) - self._writing.keys())
 
     def _differs(self, id: str, record: PortStatus | None) -> bool:
         return _without_time(self._stored.get(id)) != _without_time(record)

@@ -148,7 +148,7 @@ class Presence(Part):
         async for retry in Retry():
             entered_at = clock()
             try:
-                await self._stay(await self._enter())
+                await self._keep_registered(await self._register_host())
             except LeaseLost:
                 log.warning("lease of this host was lost, taking a new one")
             except _Displaced:
@@ -171,11 +171,11 @@ class Presence(Part):
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(PARTING_TIMEOUT_S):
                 if self._live is not None and not for_good:
-                    await self._outlive(self._live)
+                    await self._leave_unattended(self._live)
                 await note_silence(self._store, self._host, time.time(), on_purpose=True)
                 await self._lease.release()
 
-    async def _outlive(self, live: LiveHost) -> None:
+    async def _leave_unattended(self, live: LiveHost) -> None:
         """Leave the host alive without its agent.
 
         The end may have cut off a write that the store had already, so read the record again.
@@ -186,16 +186,16 @@ class Presence(Part):
             lease = await self._store.grant(self._stopped_ttl_s)
             await self._store.commit([KeyAt(key, item.revision)], [Put(key, codec.encode(live), lease)])
 
-    async def _enter(self) -> LeaseId:
+    async def _register_host(self) -> LeaseId:
         """Register the host in the inventory, check that its name is unique, and return its lease."""
-        found = (await self._store.get(self._keys)).items
-        live, health = found.get(keys.host(self._host)), found.get(keys.health(self._host))
-        if keys.agentless(self._host) in found and self._tenure is None:
-            way_out = "'plait host delete' it first, or choose another name (option host)"
-            raise _NameTaken(f"controllers drive host {self._host!r}: {way_out}")
+        items = (await self._store.get(self._keys)).items
+        live, health = items.get(keys.host(self._host)), items.get(keys.health(self._host))
+        if keys.agentless(self._host) in items and self._tenure is None:
+            remedy = "'plait host delete' it first, or choose another name (option host)"
+            raise _NameTaken(f"controllers drive host {self._host!r}: {remedy}")
         if live is not None and health is not None:
             self._refuse_rival(live)
-        if keys.inventory(self._host) not in found:
+        if keys.inventory(self._host) not in items:
             record = Put(keys.inventory(self._host), codec.encode(Host(name=self._host)))
             await self._store.commit([KeyAt(keys.inventory(self._host), ABSENT)], [record])
         else:
@@ -206,9 +206,9 @@ class Presence(Part):
         self._written = {
             key: value
             for key, value in self._written.items()
-            if found.get(key) == Item(value, self._revisions[key])
+            if items.get(key) == Item(value, self._revisions[key])
         }
-        self._revisions = {key: item.revision for key, item in found.items()}
+        self._revisions = {key: item.revision for key, item in items.items()}
         self._is_check_due = False
         self._wake.set()
         return lease
@@ -240,26 +240,26 @@ class Presence(Part):
         self.components.set(NAME, reason)
         self._on_name(False)
 
-    async def _stay(self, lease: LeaseId) -> None:
+    async def _keep_registered(self, lease: LeaseId) -> None:
         while True:
             await wait_at_most(self._wake, self._lease.due_in_s if self._lease.is_held else None)
             if self._wake.is_set():
                 self._wake.clear()
                 if self._is_check_due:
-                    await self._verify()
-                await self._write(lease)
+                    await self._verify_records()
+                await self._write_records(lease)
             await self._lease.renew_if_due()
 
-    async def _verify(self) -> None:
+    async def _verify_records(self) -> None:
         self._is_check_due = False
-        found = (await self._store.get(self._keys)).items
-        if keys.inventory(self._host) not in found:
+        items = (await self._store.get(self._keys)).items
+        if keys.inventory(self._host) not in items:
             raise _Displaced
         for key in self._written:
-            if key not in found or found[key].revision != self._revisions[key]:
+            if key not in items or items[key].revision != self._revisions[key]:
                 raise _Displaced
 
-    async def _write(self, lease: LeaseId) -> None:
+    async def _write_records(self, lease: LeaseId) -> None:
         components = tuple(sorted(self.components.states.items()))
         health = Health(
             host=self._host,

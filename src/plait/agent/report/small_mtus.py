@@ -39,8 +39,8 @@ class SmallMtus(Part):
             self._wake.clear()
             view = self._engine.view
             if self._checks_routes and monotonic() - read_at >= ROUTES_EVERY_S:
-                others = [each for each in view.all(LiveHost) if each.name != view.host]
-                least = min((each.underlay_mtu_bytes for each in view.all(LiveHost)), default=0)
+                others = [host for host in view.all(LiveHost) if host.name != view.host]
+                least = min((host.underlay_mtu_bytes for host in view.all(LiveHost)), default=0)
                 of_routes, read_at = await asyncio.to_thread(narrow_route, others, least), monotonic()
             if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
                 self._engine.components.set(COMPONENT, reported := state)
@@ -55,17 +55,18 @@ def without_ipv6(view: View) -> Iterator[str]:
             continue
         ports = filter(None, (view.get(Port, id) for id in view.members("plugged in", network.id)))
         has_v6 = any(":" in address for port in ports for address in port.ips)
-        if has_v6 and (found := too_small_for_ipv6(network, view.all(LiveHost))):
-            yield ": ".join(found)
+        if has_v6 and (problem := too_small_for_ipv6(network, view.all(LiveHost))):
+            yield ": ".join(problem)
 
 
 def narrow_route(others: Iterable[LiveHost], mtu_bytes: int) -> str:
     """Return problem and remedy if a route to another host carries less than `mtu_bytes`; else "". Blocks."""
     for host in others:
         with suppress(OSError):  # There is no route for the moment.
-            if (found := route_mtu_bytes(host.vtep)) < mtu_bytes:
+            if (route_bytes := route_mtu_bytes(host.vtep)) < mtu_bytes:
                 return (
-                    f"the route to host {host.name!r} has an MTU of {found}, but networks use {mtu_bytes}: "
-                    f"set the underlay's device to {found} and restart the agent, or switch encryption on"
+                    f"the route to host {host.name!r} has an MTU of {route_bytes}, but networks use "
+                    f"{mtu_bytes}: set the underlay's device to {route_bytes} and restart the agent, or "
+                    "switch encryption on"
                 )
     return ""

@@ -77,7 +77,7 @@ class SnatAddresses(Part):
             async for retry in Retry():
                 self._wake.clear()
                 try:
-                    problems = await self._settle()
+                    problems = await self._reconcile_claims()
                     break
                 except StoreError as error:
                     log.log(
@@ -100,13 +100,13 @@ class SnatAddresses(Part):
                 self._wake.set()
                 return
 
-    async def _settle(self) -> list[str]:
+    async def _reconcile_claims(self) -> list[str]:
         """Reconcile the claims in the store, and return the problems. Raises StoreError."""
         host = self._engine.view.host
         problems: list[str] = []
         self._conflicts = _conflicts(self._engine.view)
-        await self._give_back(host, problems)
-        for network, versions in self._wanted():
+        await self._release_claims(host, problems)
+        for network, versions in self._wanted_networks():
             try:
                 foreign = self._foreign_addresses(network)
                 claimed = await claim_exit(self._store, host, network, versions=versions, foreign=foreign)
@@ -119,18 +119,20 @@ class SnatAddresses(Part):
             if problem not in self._problems:
                 log.warning("this host lacks an address outside", reason=problem)
         self._problems = problems
-        return [*problems, *(_conflict_text(self._engine.view, each) for each in self._conflicts)]
+        return [*problems, *(_conflict_text(self._engine.view, conflict) for conflict in self._conflicts)]
 
     def _foreign_addresses(self, network: str) -> set[str]:
         """Return the addresses of a network that this host must not use for SNAT."""
         now, view = monotonic(), self._engine.view
-        self._foreign = {each: found for each, found in self._foreign.items() if now - found < AGAIN_S}
-        for each in self._conflicts:
-            if _is_of_exit(view, each) and len(self._foreign) < MAX_CONFLICTS:
-                self._foreign.setdefault(each, now)
+        self._foreign = {
+            each: found_at for each, found_at in self._foreign.items() if now - found_at < AGAIN_S
+        }
+        for conflict in self._conflicts:
+            if _is_of_snat_address(view, conflict) and len(self._foreign) < MAX_CONFLICTS:
+                self._foreign.setdefault(conflict, now)
         return {each.address for each in self._foreign if each.network == network}
 
-    async def _give_back(self, host: str, problems: list[str]) -> None:
+    async def _release_claims(self, host: str, problems: list[str]) -> None:
         try:
             for exit in await exits_of_host(self._store, host):
                 if not await self._is_mapped(exit.network):
@@ -140,7 +142,7 @@ class SnatAddresses(Part):
         except (IntentError, Invalid) as error:
             problems.append(str(error))
 
-    def _wanted(self) -> Iterator[tuple[str, tuple[int, ...]]]:
+    def _wanted_networks(self) -> Iterator[tuple[str, tuple[int, ...]]]:
         """The ids of external networks, sorted, and the IP versions of the addresses that this host needs."""
         view = self._engine.view
         uplinks = view.get(Uplinks, "")
@@ -149,36 +151,37 @@ class SnatAddresses(Part):
             if uplinks is None or uplinks.to(network) is None:
                 continue
             routers = view.members("gateways to", network.id).values()
-            gateways = [each.gateway for each in routers if isinstance(each, Router) and each.gateway]
-            is_translating = any(each.snat and not each.hosts for each in gateways)
+            gateways = [router.gateway for router in routers if isinstance(router, Router) and router.gateway]
+            is_translating = any(gateway.snat and not gateway.hosts for gateway in gateways)
             if network.id in published or is_translating or is_host_uplink(network):
                 yield network.id, VERSIONS
             elif gateways:
-                yield network.id, () if all(each.hosts for each in gateways) else (6,)
+                yield network.id, () if all(gateway.hosts for gateway in gateways) else (6,)
 
     async def _is_mapped(self, network: str) -> bool:
         """Whether this host has an uplink for the network, according to its record in the store."""
         stored, _ = await read_object(self._store, Network, keys.network(network))
         segments = () if stored is None else stored.segments
-        return any(physical_of(each) in {*self._physicals, PHYSICAL} for each in segments)
+        return any(physical_of(segment) in {*self._physicals, PHYSICAL} for segment in segments)
 
 
 def _conflicts(view: View) -> list[WithheldAddress]:
     return sorted(
-        (each for each in view.all(WithheldAddress) if each.holder is not None), key=lambda each: each.id
+        (withheld for withheld in view.all(WithheldAddress) if withheld.holder is not None),
+        key=lambda each: each.id,
     )
 
 
-def _is_of_exit(view: View, conflict: WithheldAddress) -> bool:
+def _is_of_snat_address(view: View, conflict: WithheldAddress) -> bool:
     exit = view.get(HostSnatAddresses, f"{conflict.network}/{view.host}")
-    return exit is not None and any(each.address == conflict.address for each in exit.addresses)
+    return exit is not None and any(snat.address == conflict.address for snat in exit.addresses)
 
 
 def _conflict_text(view: View, conflict: WithheldAddress) -> str:
     network = view.get(Network, conflict.network)
     name = conflict.network if network is None else network.name
     remedy = "set the pool to addresses that no machine uses ('plait subnet set SUBNET --pool FIRST-LAST')"
-    if not _is_of_exit(view, conflict):
+    if not _is_of_snat_address(view, conflict):
         remedy += ", and choose another address for the floating IP, router or port"
     return (
         f"address {conflict.address} of network {name!r} is not used, because this host itself or a "

@@ -104,13 +104,13 @@ class SwitchLink:
         return None
 
 
-def why_not(software: str) -> str:
+def version_problem(software: str) -> str:
     """Return why a switch can't be used, by the version that it reports; "" for one that can.
 
     A switch without a version like "3.1.0" is accepted.
     """
-    found = re.match(r"(\d+)\.(\d+)", software)
-    if found is None or (int(found[1]), int(found[2])) >= OLDEST:
+    version = re.match(r"(\d+)\.(\d+)", software)
+    if version is None or (int(version[1]), int(version[2])) >= OLDEST:
         return ""
     oldest = ".".join(map(str, OLDEST))
     return (

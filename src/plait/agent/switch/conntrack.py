@@ -85,13 +85,13 @@ class Conntrack:
                     part.connections_deleted()
 
 
-async def conntrack_room(rundir: str, *, is_userspace: bool) -> tuple[int, int] | None:
+async def conntrack_usage(rundir: str, *, is_userspace: bool) -> tuple[int, int] | None:
     """Return the connections in this machine's tracker, and its limit; None if they can't be read."""
     with suppress(AppctlError, Unreachable, OSError, ValueError):
         if is_userspace:
-            texts = [await appctl(rundir, f"dpctl/ct-get-{what}") for what in ("nconns", "maxconns")]
+            texts = [await appctl(rundir, f"dpctl/ct-get-{counter}") for counter in ("nconns", "maxconns")]
         else:
-            texts = [(_KERNEL / f"nf_conntrack_{what}").read_text() for what in ("count", "max")]
+            texts = [(_KERNEL / f"nf_conntrack_{counter}").read_text() for counter in ("count", "max")]
         return int(texts[0]), int(texts[1])
     return None
 
@@ -107,10 +107,10 @@ async def _outlast_large_cache(rundir: str) -> None:
 async def _delete_in_kernel(gone: Gone) -> None:
     """Delete until none is found. Raises OSError."""
     for _ in range(KERNEL_PASSES_MAX):
-        found = await asyncio.to_thread(conntrack.find, tuple(gone()))
+        entries = await asyncio.to_thread(conntrack.find, tuple(gone()))
         # Reading a large table takes long. A backend that has returned meanwhile has new connections in it.
         still = gone()
-        names = [name for name, matched in found.items() if not still.isdisjoint(matched)]
+        names = [name for name, matched in entries.items() if not still.isdisjoint(matched)]
         if not names or not await asyncio.to_thread(conntrack.delete, names):
             return
         await asyncio.sleep(KERNEL_PAUSE_S)
@@ -125,7 +125,9 @@ async def _delete_in_switch(connection: OpenFlowConnection, gone: Gone) -> Seque
         for at in range(0, len(flushes), PORTION):
             still = gone()
             began = clock()
-            refused += await connection.send([each for each in flushes[at : at + PORTION] if each in still])
+            refused += await connection.send(
+                [flush for flush in flushes[at : at + PORTION] if flush in still]
+            )
             await asyncio.sleep(clock() - began)
     return refused
 
@@ -155,13 +157,17 @@ class Zones:
 
     def are_held(self, attachments: Iterable[Attachment]) -> dict[Attachment, bool]:
         """Whether the ports held these numbers before, so that all connections there are their own."""
-        return {each: self._held_by(each.port) == each.ofport for each in attachments}
+        return {attachment: self._held_by(attachment.port) == attachment.ofport for attachment in attachments}
 
     async def take_over(self, attachments: Iterable[Attachment]) -> dict[Attachment, str | None]:
         """Assign these numbers to the ports. Return None, or why their zones can't be flushed."""
         attachments = list(attachments)
-        problems = await self._flush({each.ofport for each in attachments})
-        numbers = {each.ofport: each.port for each in attachments if each.ofport not in problems}
+        problems = await self._flush_zones({attachment.ofport for attachment in attachments})
+        numbers = {
+            attachment.ofport: attachment.port
+            for attachment in attachments
+            if attachment.ofport not in problems
+        }
         changes = [
             Change(Number, number.id, None)
             for number in self._engine.view.numbers(ZONE)
@@ -171,12 +177,12 @@ class Zones:
             number = Number(ZONE, port, ofport)
             changes.append(Change(Number, number.id, number))
         self._engine.change(changes)
-        return {each: problems.get(each.ofport) for each in attachments}
+        return {attachment: problems.get(attachment.ofport) for attachment in attachments}
 
-    async def let_go(self, ports: Iterable[str]) -> None:
+    async def release(self, ports: Iterable[str]) -> None:
         """Flush these ports' zones. If that fails, retry when another port gets the number."""
         held = {port: number for port in ports if (number := self._held_by(port)) is not None}
-        problems = await self._flush(set(held.values()))
+        problems = await self._flush_zones(set(held.values()))
         flushed = [port for port, number in held.items() if number not in problems]
         self._engine.change(Change(Number, f"{ZONE}/{port}", None) for port in flushed)
 
@@ -184,13 +190,13 @@ class Zones:
         number = self._engine.view.get(Number, f"{ZONE}/{port}")
         return None if number is None else number.number
 
-    async def _flush(self, ofports: set[int]) -> Mapping[int, str]:
+    async def _flush_zones(self, ofports: set[int]) -> Mapping[int, str]:
         """Forget the connections of ports; by port number, why that is not possible where it isn't."""
         if not ofports:
             return {}
         zones = [(zone, ofport) for ofport in sorted(ofports) for zone in (ofport, nat_zone(ofport))]
         try:
-            errors = await self._send([FlushZone(zone) for zone, _ in zones])
+            errors = await self._send_flushes([FlushZone(zone) for zone, _ in zones])
         except SwitchUnavailable as error:
             problems = {ofport: (zone, str(error)) for zone, ofport in reversed(zones)}
         else:
@@ -204,7 +210,7 @@ class Zones:
             for ofport, (zone, reason) in problems.items()
         }
 
-    async def _send(self, flushes: Sequence[FlushZone]) -> Sequence[ModError]:
+    async def _send_flushes(self, flushes: Sequence[FlushZone]) -> Sequence[ModError]:
         """Raises SwitchUnavailable."""
         if (opened := self._switch.connection) is not None:
             return await opened.send(flushes)

@@ -80,7 +80,7 @@ class SwitchDatabase(Part):
         tunnels: TunnelPorts,
         on_bridge: Callable[[Underlay, BridgeInfo], None],
     ) -> None:
-        uplinks = tuple(UplinkPort(each.physical, each.bridge) for each in config.bridge_mappings)
+        uplinks = tuple(UplinkPort(mapping.physical, mapping.bridge) for mapping in config.bridge_mappings)
         datapath = None if config.datapath is Datapath.AUTO else config.datapath
         self._engine = engine
         self._parts = parts
@@ -89,7 +89,11 @@ class SwitchDatabase(Part):
         self._config = SwitchConfig(config.bridge, datapath, uplinks, calls_pool=not access.is_local)
         self._tunnels = tunnels
         self._peers = Peers(engine, interval_ms=config.bfd_interval_ms)
-        self.subparts = tunnels, self._peers, Vlans(engine, {each.physical: each.bridge for each in uplinks})
+        self.subparts = (
+            tunnels,
+            self._peers,
+            Vlans(engine, {uplink.physical: uplink.bridge for uplink in uplinks}),
+        )
         self._has_names = config.dns
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
@@ -138,16 +142,20 @@ class SwitchDatabase(Part):
         return (
             own,
             subport_device(port),
-            *(each for part in self._parts.of(DevicePart) for each in part.devices_for(own)),
+            *(device for part in self._parts.of(DevicePart) for device in part.devices_for(own)),
         )
 
     def _ambiguity(self, port: Port) -> str | None:
         """Return why an interface that names this port is not plugged in: it names another one, too."""
         view = self._engine.view
-        named = [each for each in view.members("ports by name", port.name).values() if isinstance(each, Port)]
+        named = [
+            namesake
+            for namesake in view.members("ports by name", port.name).values()
+            if isinstance(namesake, Port)
+        ]
         if port.device is not None or len(named) < 2 or view.get(Attachment, port.name) is None:
             return None
-        projects = ", ".join(sorted(each.project for each in named))
+        projects = ", ".join(sorted(port.project for port in named))
         return (
             f"external_ids:iface-id={port.name} matches {len(named)} ports of this host (projects "
             f"{projects}): write this port's id there, {port.id}"
@@ -175,8 +183,8 @@ class SwitchDatabase(Part):
                 log.warning("switch unavailable, traffic goes on, trying again", reason=reason)
 
     async def _serve(self, vswitch: Vswitch, reconnect: Reconnect) -> None:
-        place = self._parts.find(HostServicesPlace)
-        services = None if place is None else await place.ensure()
+        namespace = self._parts.find(HostServicesPlace)
+        services = None if namespace is None else await namespace.ensure()
         bridge = await vswitch.ensure_bridge(dataclasses.replace(self._config, services=services))
         self._unsealed |= set() if services is None else {services}
         self._is_userspace = bridge.datapath_type == USERSPACE
@@ -193,17 +201,17 @@ class SwitchDatabase(Part):
         self._unflushed.clear()
         keepers = self._parts.overriding(DevicePart, DevicePart.carry_out)
         await until_one_ends(
-            self._receive(vswitch),
-            self._carry_out(vswitch),
+            self._receive_changes(vswitch),
+            self._reconcile_ports(vswitch),
             self._retry_flushes(),
-            self._connect_services(vswitch, place),
+            self._connect_services(vswitch, namespace),
             *(part.carry_out(vswitch, is_userspace=self._is_userspace) for part in keepers),
         )
 
-    async def _connect_services(self, vswitch: Vswitch, place: HostServicesPlace | None) -> None:
+    async def _connect_services(self, vswitch: Vswitch, namespace: HostServicesPlace | None) -> None:
         """Retry until the services' device is created, if that failed at first."""
-        if place is not None:
-            device = await place.device()
+        if namespace is not None:
+            device = await namespace.device()
             self._unsealed.add(device)
             self._wake.set()
             vswitch.lead_to_services(device)
@@ -227,12 +235,12 @@ class SwitchDatabase(Part):
         self._io = self._configured_io
         return "ok"
 
-    async def _receive(self, vswitch: Vswitch) -> None:
+    async def _receive_changes(self, vswitch: Vswitch) -> None:
         """Take in changes until the connection or the bridge is lost."""
         async for change in vswitch.changes():
-            await self._report(change)
+            await self._report_ports(change)
             if (change.peer_ofports, change.peers_up, change.leads_out) != (None, None, None):
-                self._engine.change(self._watched(vswitch))
+                self._engine.change(self._peer_changes(vswitch))
             if change.is_bridge_lost:
                 log.warning("bridge is gone, making it again", bridge=self._config.bridge)
                 return
@@ -246,18 +254,18 @@ class SwitchDatabase(Part):
         self._use_ports(dict.fromkeys(gone))
         changes = [Change(Attachment, port, None) for port in gone]
         if self._config.uplinks or self._engine.view.get(Uplinks, "") is not None:
-            changes.append(self._uplinks(vswitch.uplink_ofports()))
+            changes.append(self._uplinks_change(vswitch.uplink_ofports()))
         if self._config.uplinks:
             self._report_uplinks(vswitch.uplink_problems())
         changes.append(self._host_services(vswitch.services_ofport()))
-        changes += self._watched(vswitch)
+        changes += self._peer_changes(vswitch)
         self._engine.change(changes)
 
     def _use_ports(self, devices: Mapping[str, str | None]) -> None:
         for part in self._parts.of(DevicePart):
             part.use_ports(devices)
 
-    def _watched(self, vswitch: Vswitch) -> list[Change]:
+    def _peer_changes(self, vswitch: Vswitch) -> list[Change]:
         return self._peers.update(*vswitch.watched())
 
     def _host_services(self, ofport: int | None) -> Change:
@@ -266,8 +274,8 @@ class SwitchDatabase(Part):
         services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names)
         return Change(HostServices, "", services)
 
-    def _uplinks(self, ofports: Mapping[str, int]) -> Change:
-        physicals = tuple(each.physical for each in self._config.uplinks)
+    def _uplinks_change(self, ofports: Mapping[str, int]) -> Change:
+        physicals = tuple(uplink.physical for uplink in self._config.uplinks)
         return Change(Uplinks, "", Uplinks(tuple(sorted(ofports.items())), physicals))
 
     def _report_uplinks(self, problems: Mapping[str, str]) -> None:
@@ -276,7 +284,7 @@ class SwitchDatabase(Part):
             log.warning("physical network can't be reached from here", reason=each)
         self._engine.components.set("uplinks", "; ".join(wrong) or "ok")
 
-    async def _report(self, change: SwitchChange) -> None:
+    async def _report_ports(self, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""
         self._use_ports(dict.fromkeys(change.detached) | {a.port_id: a.device for a in change.attached})
         changes = [Change(Attachment, id, None) for id in change.detached]
@@ -299,7 +307,7 @@ class SwitchDatabase(Part):
         if change.tunnel_ofports is not None:
             changes += self._tunnels.update(change.tunnel_ofports)
         if change.uplink_ofports is not None:
-            changes.append(self._uplinks(change.uplink_ofports))
+            changes.append(self._uplinks_change(change.uplink_ofports))
         if change.uplink_devices is not None:
             for part in self._parts.of(UnderlayPart):
                 part.use_uplinks(change.uplink_devices)
@@ -321,9 +329,9 @@ class SwitchDatabase(Part):
                 "device can't be used", device=problem.device, port=problem.port_id, reason=problem.reason
             )
         self._engine.change(changes)
-        await self._zones.let_go(set(change.detached) - {each.port for each in held})
+        await self._zones.release(set(change.detached) - {attachment.port for attachment in held})
         await self._attach_flushed()
-        self._judge_namesakes({*change.detached, *(each.port_id for each in change.attached)})
+        self._judge_namesakes({*change.detached, *(attachment.port_id for attachment in change.attached)})
         self._engine.gate.mark_complete(SOURCE)
 
     def _judge_again(self, problems: Iterable[InterfaceProblem]) -> None:
@@ -365,7 +373,7 @@ class SwitchDatabase(Part):
         if self._unflushed:
             self._has_unflushed.set()
 
-    async def _carry_out(self, vswitch: Vswitch) -> None:
+    async def _reconcile_ports(self, vswitch: Vswitch) -> None:
         """After every change, request the difference between wanted and requested ports: one transaction a
         kind."""
         await self._engine.gate.opened()
@@ -378,7 +386,7 @@ class SwitchDatabase(Part):
             if everything:
                 ports = self._engine.view.all(Port)
                 to_check = {port.id for port in ports} | vswitch.owned_port_ids() | requested.keys()
-            wanted = {id: request for id in to_check if (request := self._wanted(id)) is not None}
+            wanted = {id: request for id in to_check if (request := self._wanted_request(id)) is not None}
             gone = sorted(to_check - wanted.keys())
             for id in gone:
                 requested.pop(id, None)
@@ -388,7 +396,7 @@ class SwitchDatabase(Part):
                 await vswitch.unplug(gone)
                 for part in self._parts.of(DevicePart):
                     await part.unplugged(gone)
-            await self._seal()
+            await self._isolate_devices()
             await self._plug(vswitch, wanted, requested)
 
     async def _plug(
@@ -406,8 +414,8 @@ class SwitchDatabase(Part):
             return
         requested.update((request.port_id, request) for request in fresh)
         self._unsealed.update(request.device for request in fresh)
-        await self._seal()
-        led, failures = await self._lead(vswitch, await self._resize(vswitch, fresh))
+        await self._isolate_devices()
+        led, failures = await self._substitute_devices(vswitch, await self._set_mtus(vswitch, fresh))
         failures += await vswitch.plug(led)
         for failure in failures:
             reason = f"device {failure.device}: {failure.reason}"
@@ -422,36 +430,43 @@ class SwitchDatabase(Part):
         if failed:
             self._engine.notify_watchers({Key("port", id) for id in failed})
 
-    async def _resize(self, vswitch: Vswitch, requests: list[PlugRequest]) -> list[PlugRequest]:
+    async def _set_mtus(self, vswitch: Vswitch, requests: list[PlugRequest]) -> list[PlugRequest]:
         """Give running endpoints their MTUs, and return the requests with room for those that stay larger."""
-        running = [each for each in requests if vswitch.device_of(each.port_id)]
+        running = [request for request in requests if vswitch.device_of(request.port_id)]
         if not (running and self._access.is_local):
             return requests
         owned = vswitch.owned_port_ids()
-        wanted = {each.device: each.mtu_bytes for each in running if each.mtu_bytes and each.port_id in owned}
+        wanted = {
+            request.device: request.mtu_bytes
+            for request in running
+            if request.mtu_bytes and request.port_id in owned
+        }
         larger = await asyncio.to_thread(endpoint_mtu.follow, wanted)
-        for each in requests:
-            self._engine.faults.clear(source := f"mtu of {each.port_id}")
-            if each.device in larger and (port := self._engine.view.get(Port, each.port_id)):
-                fault = fault_kinds.MTU_KEPT(port=port.name, mtu=larger[each.device], new_mtu=each.mtu_bytes)
+        for request in requests:
+            self._engine.faults.clear(source := f"mtu of {request.port_id}")
+            if request.device in larger and (port := self._engine.view.get(Port, request.port_id)):
+                fault = fault_kinds.MTU_KEPT(
+                    port=port.name, mtu=larger[request.device], new_mtu=request.mtu_bytes
+                )
                 self._engine.faults.set(source, fault)
         return [
-            dataclasses.replace(each, mtu_bytes=larger.get(each.device, each.mtu_bytes)) for each in requests
+            dataclasses.replace(request, mtu_bytes=larger.get(request.device, request.mtu_bytes))
+            for request in requests
         ]
 
-    async def _lead(
+    async def _substitute_devices(
         self, vswitch: Vswitch, requests: Sequence[PlugRequest]
     ) -> tuple[list[PlugRequest], list[PlugFailure]]:
         """Return the requests with the devices that the switch is to have, and those that can't be met."""
-        led = [each for each in requests if not each.is_subport]
+        led = [request for request in requests if not request.is_subport]
         failures: list[PlugFailure] = []
         for part in self._parts.overriding(DevicePart, DevicePart.replace_devices):
             outcomes = await part.replace_devices(led, vswitch.device_of)
-            led = [each for each in outcomes if isinstance(each, PlugRequest)]
-            failures += (each for each in outcomes if isinstance(each, PlugFailure))
-        return [*led, *(each for each in requests if each.is_subport)], failures
+            led = [outcome for outcome in outcomes if isinstance(outcome, PlugRequest)]
+            failures += (outcome for outcome in outcomes if isinstance(outcome, PlugFailure))
+        return [*led, *(request for request in requests if request.is_subport)], failures
 
-    async def _seal(self) -> None:
+    async def _isolate_devices(self) -> None:
         """Isolate a device from the host's kernel, before it is plugged in or when it appears by itself."""
         devices, self._unsealed = self._unsealed, set()
         if not (devices and self._is_userspace and self._access.is_local):
@@ -459,7 +474,7 @@ class SwitchDatabase(Part):
         for device, reason in (await asyncio.to_thread(seal, devices)).items():
             log.error("device is not sealed, its endpoint may reach this host", device=device, reason=reason)
 
-    def _wanted(self, id: str) -> PlugRequest | None:
+    def _wanted_request(self, id: str) -> PlugRequest | None:
         """An own port that names a device, whose MTU waits until the network is known; or a subport."""
         view = self._engine.view
         port = view.get(Port, id)
@@ -470,8 +485,10 @@ class SwitchDatabase(Part):
         mtu_bytes = self._mtu_bytes(port)
         if mtu_bytes is not None:
             # The device's MTU fits the packets of all its ports.
-            subports = (each for each in view.members("subports", id).values() if isinstance(each, Port))
-            mtu_bytes = max([mtu_bytes, *(self._mtu_bytes(each) or 0 for each in subports)])
+            subports = (
+                subport for subport in view.members("subports", id).values() if isinstance(subport, Port)
+            )
+            mtu_bytes = max([mtu_bytes, *(self._mtu_bytes(subport) or 0 for subport in subports)])
         return PlugRequest(id, port.device, mtu_bytes, self._io)
 
     def _mtu_bytes(self, port: Port) -> int | None:
@@ -484,13 +501,13 @@ def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:
     if not shared:
         faults.clear("zones")
         return
-    way_out = (
+    remedy = (
         f"ovs-vsctl set open_vswitch . external_ids:ct-zone-range={SPARE[0]}-{SPARE[-1]}, and "
         "restart ovn-controller"
     )
     log.warning(
         "OVN has the same zones of the connection tracker: connections may be lost or mixed up",
         bridge=shared[0],
-        way_out=way_out,
+        way_out=remedy,
     )
-    faults.set("zones", fault_kinds.SHARED_ZONES(bridge=shared[0], remedy=way_out))
+    faults.set("zones", fault_kinds.SHARED_ZONES(bridge=shared[0], remedy=remedy))

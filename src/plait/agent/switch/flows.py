@@ -18,7 +18,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
 from plait.agent.part import ConnectionPart, Part, Parts
-from plait.agent.switch.access import SwitchAccess, SwitchLink, why_not
+from plait.agent.switch.access import SwitchAccess, SwitchLink, version_problem
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
 from plait.flows.pipeline import table_name
@@ -83,7 +83,7 @@ class FlowProgramming(Part):
             try:
                 connection = await self._access.bridge()
                 try:
-                    if reason := why_not((await connection.describe()).software):
+                    if reason := version_problem((await connection.describe()).software):
                         await self._leave_alone(connection, reason)
                     else:
                         reconnect.connected()
@@ -115,7 +115,7 @@ class FlowProgramming(Part):
             await part.prepare(connection)
         await connection.monitor()
         self._dump_wanted = True
-        await until_one_ends(self._listen(connection), self._program(connection))
+        await until_one_ends(self._undo_foreign_changes(connection), self._program(connection))
 
     async def _program(self, connection: OpenFlowConnection) -> None:
         while True:
@@ -125,7 +125,7 @@ class FlowProgramming(Part):
             self._log_foreign()
             if self._dump_wanted:
                 self._dump_wanted = False
-                await self._compare(connection)
+                await self._compare_with_switch(connection)
             while mods := self._engine.switch.take(self._portion):
                 self._engine.switch_rests.clear()
                 try:
@@ -135,11 +135,11 @@ class FlowProgramming(Part):
             self._engine.components.set(COMPONENT, state := self._refusals() or "ok")
             for part in self._parts.of(ConnectionPart):
                 part.serving(state)
-            self._confirm()
+            self._notify_confirmed()
             await self._engine.work.wait()
             self._engine.work.clear()
 
-    async def _compare(self, connection: OpenFlowConnection) -> None:
+    async def _compare_with_switch(self, connection: OpenFlowConnection) -> None:
         """Compare the switch's flows, groups and meters with the desired ones."""
         # The answer replaces the known state, but may lack foreign changes made while the switch answers. So
         # these are collected, and applied again afterwards.
@@ -195,20 +195,22 @@ class FlowProgramming(Part):
             self._switch.sent += len(mods)
             self._engine.switch.committed()
             log.debug("flows applied", mods=len(mods))
-            for question in [each for part in self._parts.of(ConnectionPart) for each in part.answerable()]:
+            for question in [
+                packet for part in self._parts.of(ConnectionPart) for packet in part.answerable()
+            ]:
                 await connection.packet_out(question.frame, question.actions, question.in_port)
             if self._engine.switch.in_step(each.key for each in SCAFFOLD):
-                self._confirm()
+                self._notify_confirmed()
             return
         for index, reason in list(reasons.items())[:SHOWN]:
-            log.error("switch refuses a flow", flow=_text(mods[index])[:TEXT_MAX], reason=reason)
+            log.error("switch refuses a flow", flow=_mod_text(mods[index])[:TEXT_MAX], reason=reason)
         self._engine.switch.refused(reasons)
 
-    def _confirm(self) -> None:
+    def _notify_confirmed(self) -> None:
         for part in self._parts:
             part.confirmed()
 
-    async def _listen(self, connection: OpenFlowConnection) -> None:
+    async def _undo_foreign_changes(self, connection: OpenFlowConnection) -> None:
         """Log and undo changes that other programs make to our flows."""
         async for event in connection.events():
             match event:
@@ -265,7 +267,7 @@ class FlowProgramming(Part):
         return "; ".join(problems)
 
 
-def _text(mod: Mod) -> str:
+def _mod_text(mod: Mod) -> str:
     match mod:
         case PutFlow(flow):
             return str(flow)
@@ -288,8 +290,10 @@ def actual(stats: FlowStats) -> ActualFlow:
 
 async def groups_and_meters(connection: OpenFlowConnection) -> tuple[list[Group], list[Meter]]:
     """Return those that the switch has."""
-    groups = [Group(each.group_id, each.type, each.buckets) for each in await connection.dump_groups()]
-    return groups, [Meter(each.meter_id, each.flags, each.bands) for each in await connection.dump_meters()]
+    groups = [Group(group.group_id, group.type, group.buckets) for group in await connection.dump_groups()]
+    return groups, [
+        Meter(meter.meter_id, meter.flags, meter.bands) for meter in await connection.dump_meters()
+    ]
 
 
 async def carry_out(connection: OpenFlowConnection, mods: Sequence[Mod]) -> Mapping[int, str]:
@@ -334,19 +338,19 @@ async def _set_meters(
     sent: list[MeterMod] = []
     of_mod: list[int] = []
     for index, mod in enumerate(mods):
-        for command in _commands(mod):
+        for command in _meter_mods(mod):
             of_mod.append(index)
             sent.append(command)
     errors = {error.index: error.text for error in await connection.send(sent) if error.index is not None}
     reasons: dict[int, str] = {}
-    for place, text in sorted(errors.items()):
-        is_done = sent[place].command == MeterCommand.ADD and place + 1 not in errors
-        if not is_done and reasons.get(of_mod[place], _EXISTS) == _EXISTS:
-            reasons[of_mod[place]] = text
+    for position, text in sorted(errors.items()):
+        is_done = sent[position].command == MeterCommand.ADD and position + 1 not in errors
+        if not is_done and reasons.get(of_mod[position], _EXISTS) == _EXISTS:
+            reasons[of_mod[position]] = text
     return reasons
 
 
-def _commands(mod: PutMeter | DeleteMeter) -> tuple[MeterMod, ...]:
+def _meter_mods(mod: PutMeter | DeleteMeter) -> tuple[MeterMod, ...]:
     if isinstance(mod, DeleteMeter):
         return (MeterMod(MeterCommand.DELETE, mod.key.id),)
     meter = mod.meter

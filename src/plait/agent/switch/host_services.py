@@ -61,7 +61,7 @@ class HostServicesPlace(Part):
             if is_made:
                 self.repairs += 1
                 log.info("host services have their namespace", namespace=self.place.namespace)
-                self._leave()
+                self._leave_namespace()
                 if self._is_there.is_set():
                     self.next_repair.set()
                     self.next_repair = asyncio.Event()
@@ -90,17 +90,17 @@ class HostServicesPlace(Part):
         """Run for ever: after every change in the namespace, check that it is still set up as desired."""
         try:
             reconnect = Reconnect()
-            await self._arrive()
+            await self._ensure_eventually()
             while True:
                 with suppress(OSError):
-                    await self._watch()
+                    await self._wait_until_broken()
                 await reconnect.pause()
                 if await self.ensure() is not None:
                     reconnect.connected()
         finally:
-            self._leave()
+            self._leave_namespace()
 
-    async def _arrive(self) -> None:
+    async def _ensure_eventually(self) -> None:
         """Retry until the namespace exists, because a missing permission or tool may be added later."""
         retry = Retry(first_s=RETRY_S, last_s=RETRY_S, wake=self._is_there)
         await retry.pause()
@@ -108,7 +108,7 @@ class HostServicesPlace(Part):
             await self.ensure()
             await retry.pause()
 
-    async def _watch(self) -> None:
+    async def _wait_until_broken(self) -> None:
         """Return when the namespace was replaced or is misconfigured."""
         loop = asyncio.get_running_loop()
         with await self.inside(netlink.subscribe) as changes:
@@ -122,7 +122,7 @@ class HostServicesPlace(Part):
                 if await self.ensure() is None:
                     return
 
-    def _leave(self) -> None:
+    def _leave_namespace(self) -> None:
         """Leave the namespace. The next call enters it again."""
         if self._entered is not None:
             self._entered.shutdown(wait=False)

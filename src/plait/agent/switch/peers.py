@@ -51,9 +51,9 @@ class Peers(DevicePart):
         while True:
             await self._wake.wait()
             self._wake.clear()
-            await vswitch.watch(self._wanted())
+            await vswitch.watch(self._wanted_peers())
 
-    def _wanted(self) -> list[PeerPort]:
+    def _wanted_peers(self) -> list[PeerPort]:
         view = self._engine.view
         living = [name for name in sorted(peers(view)) if view.get(LiveHost, name) is not None]
         is_gateway = any(view.host in gateway_hosts(router) for router in view.all(Router))

@@ -65,12 +65,12 @@ class Mappings(Part):
         """Run for ever."""
         # Before the gate opens, a mapping may be missing only because the view is not complete yet.
         await self._engine.gate.opened()
-        self._begin()
+        self._compare_with_saved()
         reconnect = Reconnect()
         while True:
             self._wake.clear()
             self._update()
-            self._keep()
+            self._save_new_mappings()
             gone = frozenset(self._gone)
             # Flows that the switch still has would bring flushed connections back.
             self._waits_for_switch = bool(gone) and not self._engine.is_in_step
@@ -79,10 +79,10 @@ class Mappings(Part):
                 self._gone = set()
                 self._is_forgetting = True
                 try:
-                    await self._forget(gone)
+                    await self._flush_connections(gone)
                 except SwitchUnavailable as error:
                     log.warning("translations can't be forgotten, trying again", reason=str(error))
-                    self._gone.update(each for each in gone if each not in self._translations)
+                    self._gone.update(mapping for mapping in gone if mapping not in self._translations)
                     await reconnect.pause()
                     continue
                 finally:
@@ -103,11 +103,11 @@ class Mappings(Part):
                 # An address may come and go before the switch has answered.
                 self._update()
 
-    def _begin(self) -> None:
+    def _compare_with_saved(self) -> None:
         """Compare all translations with the saved ones, and watch the view from now on."""
         self._engine.on_dirty(self._on_dirty)
         now = self._translations.update(owners(self._engine.view))
-        kept = self._kept()
+        kept = self._saved_mappings()
         self._gone = set(kept - now)
         self._new = now - kept
 
@@ -115,30 +115,36 @@ class Mappings(Part):
         """Note the translations that were added or removed."""
         touched, self._touched = self._touched, set()
         changed = self._translations.update(touched)
-        now = {each for each in changed if each in self._translations}
+        now = {mapping for mapping in changed if mapping in self._translations}
         self._new |= now - self._gone
         self._gone = (self._gone - now) | (changed - now)
 
     def _is_zone_in_use(self, flush: FlushConnections) -> bool:
         """Whether the zone is a present port's, or shared. The zone of a removed port is flushed whole
         (`Zones`)."""
-        held = (each.ofport for each in self._engine.view.all(Attachment) if each.ofport <= LAST_PORT)
+        held = (
+            attachment.ofport
+            for attachment in self._engine.view.all(Attachment)
+            if attachment.ofport <= LAST_PORT
+        )
         return flush.zone is None or flush.zone >= FIRST_SHARED or flush.zone in map(nat_zone, held)
 
-    def _kept(self) -> frozenset[Mapping]:
-        texts = (each.owner for each in self._engine.view.numbers(MAPPING))
-        return frozenset(mapping for text in texts if (mapping := _read(text)) is not None)
+    def _saved_mappings(self) -> frozenset[Mapping]:
+        texts = (number.owner for number in self._engine.view.numbers(MAPPING))
+        return frozenset(mapping for text in texts if (mapping := _decode_mapping(text)) is not None)
 
-    def _keep(self) -> None:
-        numbers, self._new = [Number(MAPPING, text_of(each), 0) for each in self._new], set()
+    def _save_new_mappings(self) -> None:
+        numbers, self._new = [Number(MAPPING, text_of(mapping), 0) for mapping in self._new], set()
         if numbers:
-            self._engine.change(Change(Number, each.id, each) for each in numbers)
+            self._engine.change(Change(Number, number.id, number) for number in numbers)
 
-    async def _forget(self, gone: frozenset[Mapping]) -> None:
-        connections = {flush for each in gone for flush in each.connections if self._is_zone_in_use(flush)}
+    async def _flush_connections(self, gone: frozenset[Mapping]) -> None:
+        connections = {
+            flush for mapping in gone for flush in mapping.connections if self._is_zone_in_use(flush)
+        }
 
         def still_gone() -> set[FlushConnections]:
-            self._keep()
+            self._save_new_mappings()
             return connections
 
         refused = await self._conntrack.delete(still_gone)
@@ -147,12 +153,14 @@ class Mappings(Part):
             self._engine.faults.set("translations", fault_kinds.STALE_NAT(error=error.text))
         if not refused:
             self._engine.faults.clear("translations")
-            log.info("translations forgotten", mappings=sorted(each.owner for each in gone))
-        forgotten = [each for each in gone if each not in self._translations and each not in self._gone]
-        self._engine.change(Change(Number, f"{MAPPING}/{text_of(each)}", None) for each in forgotten)
+            log.info("translations forgotten", mappings=sorted(mapping.owner for mapping in gone))
+        forgotten = [
+            mapping for mapping in gone if mapping not in self._translations and mapping not in self._gone
+        ]
+        self._engine.change(Change(Number, f"{MAPPING}/{text_of(mapping)}", None) for mapping in forgotten)
 
 
-def _read(text: str) -> Mapping | None:
+def _decode_mapping(text: str) -> Mapping | None:
     try:
         return mapping_of(text)
     except msgspec.DecodeError as error:
@@ -187,15 +195,15 @@ class RemovedBackends(Part):
         self._touched |= {service.id for service in self._engine.view.all(Service)}
         for id in self._touched:
             self._gone |= udp_connections(Lens(self._engine.view), id, living=False)
-            self._follow(id)
+            self._note_backends(id)
         reconnect = Reconnect()
         while True:
             await self._engine.switch_idle()
             self._wake.clear()
-            self._compare()
+            self._note_dead_backends()
             if self._gone and self._engine.is_in_step:
                 try:
-                    await self._forget()
+                    await self._flush_connections()
                 except SwitchUnavailable as error:
                     log.warning("connections can't be forgotten, trying again", reason=str(error))
                     await reconnect.pause()
@@ -214,19 +222,19 @@ class RemovedBackends(Part):
         for kind, id in dirty:
             if kind in ("service", "backends"):
                 touched.add(id)
-                self._follow(id)
+                self._note_backends(id)
             elif kind == "backend health":
                 touched.add(id.partition("/")[0])
             elif kind == "station" and has_backends:
                 backends = self._engine.view.members("backends of port", id).values()
-                touched.update(each.service for each in backends if isinstance(each, Backend))
+                touched.update(backend.service for backend in backends if isinstance(backend, Backend))
             elif kind == "host":
                 touched.update(service.id for service in self._engine.view.all(Service))
         if touched:
             self._touched |= touched
             self._wake.set()
 
-    def _follow(self, id: str) -> None:
+    def _note_backends(self, id: str) -> None:
         """Note removed backends at once: one added and removed between two comparisons would be missed."""
         was, is_now = self._served.pop(id, None), served(Lens(self._engine.view), id)
         if is_now is not None:
@@ -236,7 +244,7 @@ class RemovedBackends(Part):
         if self._gone and is_now is not None:
             self._gone.difference_update(ended(is_now, was, ()))
 
-    def _compare(self) -> None:
+    def _note_dead_backends(self) -> None:
         """Note the connections to backends that have died, and drop those to backends that live again."""
         lens = Lens(self._engine.view)
         for id in self._touched:
@@ -247,12 +255,12 @@ class RemovedBackends(Part):
                 self._led_to[id] = now
         self._touched.clear()
 
-    async def _forget(self) -> None:
+    async def _flush_connections(self) -> None:
         """Flush connections to gone backends. Skip those that have returned: it would cut new connections."""
         gone = set(self._gone)
 
         def still_gone() -> set[FlushConnections]:
-            self._compare()
+            self._note_dead_backends()
             gone.intersection_update(self._gone)
             return gone
 

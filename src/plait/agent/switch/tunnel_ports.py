@@ -85,14 +85,14 @@ class TunnelPorts(DevicePart):
     async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed tunnels, as long as the database is connected."""
         if not self._own:
-            await self._choose()
-        await self._make(vswitch, is_userspace=is_userspace)
+            await self._choose_udp_ports()
+        await self._create_tunnels(vswitch, is_userspace=is_userspace)
         self._engine.gate.mark_complete(SOURCE)
         await self._engine.gate.opened()
         while True:
             self._wake.clear()
             before = self._failures
-            await self._make(vswitch, is_userspace=is_userspace)
+            await self._create_tunnels(vswitch, is_userspace=is_userspace)
             if self._failures != before:
                 self._retry.succeeded()
             await wait_at_most(self._wake, self._retry.next_delay_s() if self._failures else None)
@@ -116,16 +116,16 @@ class TunnelPorts(DevicePart):
         return self._engine.view.get(LiveHost, self._engine.view.host)
 
     @property
-    def _others(self) -> list[LiveHost]:
-        return [each for each in self._engine.view.all(LiveHost) if each.name != self._engine.view.host]
+    def _other_hosts(self) -> list[LiveHost]:
+        return [host for host in self._engine.view.all(LiveHost) if host.name != self._engine.view.host]
 
-    async def _choose(self) -> None:
-        has_port = {each for each in self._transports if each.standard_port}
+    async def _choose_udp_ports(self) -> None:
+        has_port = {transport for transport in self._transports if transport.standard_port}
         if self._own_record is None and not has_port <= self._configured.keys():
             await self._engine.gate.completed(HOSTS)
-        self._own = own_ports(self._transports, self._configured, self._own_record, self._others)
+        self._own = own_ports(self._transports, self._configured, self._own_record, self._other_hosts)
 
-    async def _make(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def _create_tunnels(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         existing = vswitch.tunnel_ofports()
         others = list(self._engine.view.host_variants.examples(without=self._engine.view.host))
         wanted = needed(self._own, self._own_record, others, existing)
@@ -172,8 +172,10 @@ class TunnelPorts(DevicePart):
             taken = self._udp.hold(ports)
         else:
             self._udp.hold(())
-            own = {each.port for each in existing} | {each.port for each in existing_collectors(vswitch)}
-            taken = in_use(ports - own)
+            own_ports = {tunnel.port for tunnel in existing} | {
+                collector.port for collector in existing_collectors(vswitch)
+            }
+            taken = in_use(ports - own_ports)
         self._collectors.leave_to_others(taken)
         for tunnel in wanted:
             if tunnel.port in taken:
@@ -183,20 +185,22 @@ class TunnelPorts(DevicePart):
     def _changes(self, ofports: Mapping[Tunnel, int]) -> list[Change]:
         if not self._own:
             return []
-        arrival = self._arrives_at(ofports)
+        arrival = self._receiving_ports(ofports)
         if arrival != self._arrival:
             self._arrival = arrival
             log.info("tunnels arrive", **{f"{each}_port": port for each, port in arrival.items() if port})
             self._on_arrival(arrival)
-        own = {Tunnel(*each) for each in arrival.items()}
+        own_tunnels = {Tunnel(*each) for each in arrival.items()}
         others = {**dict.fromkeys(self._refused, 0), **ofports}
         tunnels = Tunnels(
-            tuple(sorted((each.transport, ofport) for each, ofport in ofports.items() if each in own)),
-            tuple(sorted((*each, ofport) for each, ofport in others.items() if each not in own)),
+            tuple(
+                sorted((each.transport, ofport) for each, ofport in ofports.items() if each in own_tunnels)
+            ),
+            tuple(sorted((*each, ofport) for each, ofport in others.items() if each not in own_tunnels)),
         )
         return [Change(Tunnels, "", tunnels)]
 
-    def _arrives_at(self, ofports: Mapping[Tunnel, int]) -> dict[Transport, int]:
+    def _receiving_ports(self, ofports: Mapping[Tunnel, int]) -> dict[Transport, int]:
         """Return the UDP port of each transport: its own, or while that is taken, the announced one."""
         arrival = dict(self._own)
         for transport, port in self._own.items():
@@ -206,7 +210,7 @@ class TunnelPorts(DevicePart):
         return arrival
 
     def _report_state(self) -> None:
-        others = self._others if self._refused else ()
+        others = self._other_hosts if self._refused else ()
         problems = problem(self._refused, self._own, others), *self._collectors.problems
         state = "; ".join(filter(None, problems)) or "ok"
         if state != self._state:
@@ -222,17 +226,17 @@ def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others:
     for tunnel, reason in sorted(refused.items()):
         transport, port = tunnel
         option = _OPTIONS.get(transport)
-        hosts = sorted(each.name for each in others if Tunnel(transport, each.port(transport)) == tunnel)
+        hosts = sorted(host.name for host in others if Tunnel(transport, host.port(transport)) == tunnel)
         if option is None:
-            way_out = f"remove {transport} from option transports"
+            remedy = f"remove {transport} from option transports"
         elif own.get(transport) == port:
-            way_out = f"choose another port (option {option})"
+            remedy = f"choose another port (option {option})"
         elif hosts:
             named = ", ".join(hosts[:_SHOWN]) + (f" and {len(hosts) - _SHOWN} more" * (len(hosts) > _SHOWN))
-            way_out = f"to reach {named} choose another port there (their option {option})"
+            remedy = f"to reach {named} choose another port there (their option {option})"
         else:
             continue
-        lines.append(f"{tunnel}: {reason}: {way_out}")
+        lines.append(f"{tunnel}: {reason}: {remedy}")
     return "; ".join(lines)
 
 
@@ -269,7 +273,7 @@ class Collectors:
         if (
             is_userspace
             and self._by_erspan
-            and any(each.transport is Transport.GRE for each in self._view.all(Network))
+            and any(network.transport is Transport.GRE for network in self._view.all(Network))
         ):
             self._refuse(self._by_erspan, _NEEDS_GRE)
 
@@ -289,15 +293,17 @@ class Collectors:
 
     async def clear_gre(self, vswitch: Vswitch) -> None:
         """Remove all ports that take GRE, so that the one for networks will be the first."""
-        await vswitch.make_collectors({each for each in existing_collectors(vswitch) if each.port})
+        await vswitch.make_collectors(
+            {collector for collector in existing_collectors(vswitch) if collector.port}
+        )
 
     async def make(self, vswitch: Vswitch) -> Change:
         """Create the ports, and return the change of the view."""
         await vswitch.make_collectors(self.wanted)
         ports = vswitch.collector_ports()
-        for each in list(self.wanted):
-            if (port := ports.get(each.id)) is None or not port.is_attached:
-                self._refuse([each], (port and port.error) or "the switch does not create its tunnel")
+        for collector in list(self.wanted):
+            if (port := ports.get(collector.id)) is None or not port.is_attached:
+                self._refuse([collector], (port and port.error) or "the switch does not create its tunnel")
         # ovs-vswitchd would try the others again without a pause.
         await vswitch.make_collectors(self.wanted)
         numbers = sorted((each, ports[each.id].ofport or 0) for each in self.wanted)
@@ -319,4 +325,4 @@ class Collectors:
 
 def existing_collectors(vswitch: Vswitch) -> set[Collector]:
     """Return the collectors that the switch has a port for."""
-    return {found for id in vswitch.collector_ports() if (found := collector_of(id)) is not None}
+    return {collector for id in vswitch.collector_ports() if (collector := collector_of(id)) is not None}

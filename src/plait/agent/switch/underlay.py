@@ -120,8 +120,8 @@ class UnderlayNeighbours(UnderlayPart):
     def _vteps(self) -> set[str]:
         """Return the VTEPs that tunnels may be sent to."""
         view = self._engine.view
-        self._routers = {router.vtep for each in view.all(RemotePrefix) for router in each.via}
-        others = self._routers | {each.address for each in collectors(view)}
+        self._routers = {router.vtep for remote in view.all(RemotePrefix) for router in remote.via}
+        others = self._routers | {collector.address for collector in collectors(view)}
         return {host.vtep for host in view.all(LiveHost)} | others
 
     async def run(self) -> None:
@@ -154,22 +154,22 @@ class UnderlayNeighbours(UnderlayPart):
         """A kernel that knows a neighbour already does not ask: have it probe all of them
         (ip-neighbour(8)).
         """
-        listed = await _ip("-j", "neigh", "show", "dev", device)
+        listed = await _run_ip("-j", "neigh", "show", "dev", device)
         try:
             neighbours = msgspec.json.decode(listed or b"[]", type=list[_Neighbour])
         except msgspec.DecodeError as error:
             log.warning("ip neigh says what is no list of neighbours", reason=str(error))
             return
         lines = [
-            f"neigh replace {each.dst} lladdr {each.lladdr} dev {device} nud probe"
-            for each in neighbours
-            if each.is_learned
+            f"neigh replace {neighbour.dst} lladdr {neighbour.lladdr} dev {device} nud probe"
+            for neighbour in neighbours
+            if neighbour.is_learned
         ]
         if lines:
-            await _ip("-force", "-batch", "-", stdin="\n".join(lines).encode())
+            await _run_ip("-force", "-batch", "-", stdin="\n".join(lines).encode())
 
 
-async def _ip(*arguments: str, stdin: bytes = b"") -> bytes:
+async def _run_ip(*arguments: str, stdin: bytes = b"") -> bytes:
     """Return the output of ip(8); nothing if it fails, because warming up the neighbours is optional."""
 
     def run() -> bytes:
@@ -194,16 +194,16 @@ def underlay_address(configured: str | None, store: str) -> str:
     if configured is not None:
         return configured
     defaults = filter(None, map(source_towards, ANY_HOST))
-    if own := source_towards_store(store) or next(defaults, None):
-        return own
-    way_out = "set underlay_address to the address for tunnels"
-    raise OSError(f"no underlay address: this host has no route to other hosts; {way_out}")
+    if address := source_towards_store(store) or next(defaults, None):
+        return address
+    remedy = "set underlay_address to the address for tunnels"
+    raise OSError(f"no underlay address: this host has no route to other hosts; {remedy}")
 
 
 def source_towards_store(store: str) -> str | None:
     """Return the address from which this host reaches the store; None if it is here, or has no route."""
     endpoints = filter(None, split_url(store).netloc.rpartition("@")[2].split(","))
-    return next(filter(None, (source_towards(_host_of(each)) for each in endpoints)), None)
+    return next(filter(None, (source_towards(_host_of(endpoint)) for endpoint in endpoints)), None)
 
 
 def _host_of(endpoint: str) -> str:
@@ -232,7 +232,7 @@ class OwnAddress(Part):
             while True:
                 await asyncio.sleep(SETTLES_S)
                 _drain(changes)
-                chosen = await asyncio.to_thread(self._choose)
+                chosen = await asyncio.to_thread(self._choose_address)
                 if chosen == self._address:
                     with suppress(OSError):  # ENOBUFS: there were many changes.
                         await asyncio.get_running_loop().sock_recv(changes, 1)
@@ -242,7 +242,7 @@ class OwnAddress(Part):
                     return
                 former = chosen
 
-    def _choose(self) -> str | None:
+    def _choose_address(self) -> str | None:
         """Return None while the host has no address. Without a route to the store, a present one stays."""
         try:
             if device_with_address(self._address.partition("%")[0]) is not None:

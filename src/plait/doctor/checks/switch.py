@@ -7,8 +7,8 @@ from functools import partial
 from pathlib import Path
 
 from plait.agent.options.switch import Datapath
-from plait.agent.switch.access import why_not
-from plait.agent.switch.conntrack import conntrack_room
+from plait.agent.switch.access import version_problem
+from plait.agent.switch.conntrack import conntrack_usage
 from plait.agent.switch.datapath import NOT_TAKEN
 from plait.doctor.facts import Facts, Finding, Results, Skipped, error, error_of, warning
 from plait.net.appctl import appctl
@@ -43,7 +43,7 @@ async def switch(facts: Facts) -> Results:
     if isinstance(facts.database, Exception) or isinstance(version, Exception):
         return
     yield f"Open vSwitch {version or 'on another machine'}"
-    if too_old := why_not(version):
+    if too_old := version_problem(version):
         yield error_of(too_old)
     for finding in (*_settings(facts.database, version), *_bridges(facts, facts.database)):
         yield finding
@@ -59,7 +59,7 @@ async def conntrack(facts: Facts) -> Results:
     if not facts.is_switch_local:
         yield "on another machine"
         return
-    room = await conntrack_room(rundir, is_userspace=is_userspace)
+    room = await conntrack_usage(rundir, is_userspace=is_userspace)
     if room is None:
         raise Skipped("the number of connections can't be read")
     count, limit = room

@@ -23,7 +23,7 @@ from plait.agent.api.inspection import OF_PORT, denies, dropped_at
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.agent.switch.conntrack import conntrack_room
+from plait.agent.switch.conntrack import conntrack_usage
 from plait.agent.switch.flows import actual
 from plait.apps.catalogue import DEFAULTS, RULES
 from plait.compile import cookies_of
@@ -256,7 +256,7 @@ class HostMetrics(Part):
         here = self._engine.view.get(LiveHost, self._engine.view.host)
         if here is None or self._rundir is None:
             return []
-        room = await conntrack_room(self._rundir, is_userspace=here.datapath == USERSPACE)
+        room = await conntrack_usage(self._rundir, is_userspace=here.datapath == USERSPACE)
         return [] if room is None else [catalogue.CONNTRACK(room[0]), catalogue.CONNTRACK_LIMIT(room[1])]
 
 

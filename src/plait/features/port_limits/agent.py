@@ -25,7 +25,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Part
-from plait.agent.switch.conntrack import conntrack_room
+from plait.agent.switch.conntrack import conntrack_usage
 from plait.features.port_limits.fairness import OPENS_AGAIN, crowded
 from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
 from plait.flows.zones import nat_zone
@@ -90,7 +90,7 @@ class ConnectionLimits(Part):
         return here is not None and here.datapath == USERSPACE
 
     async def _check(self, *, is_userspace: bool) -> None:
-        room = await conntrack_room(self._rundir, is_userspace=is_userspace)
+        room = await conntrack_usage(self._rundir, is_userspace=is_userspace)
         if room is None:
             return
         total, limit = room

@@ -254,8 +254,8 @@ async def test_probes_come_from_the_hosts_own_address_because_others_may_go_else
     )
     floating = Sender(FLOATING.mac, FLOATING.address)
 
-    await neighbours._ask(SendQuery(where, floating, None))
-    await neighbours._ask(SendQuery(where, floating, GATEWAY_MAC))
+    await neighbours._send_request(SendQuery(where, floating, None))
+    await neighbours._send_request(SendQuery(where, floating, GATEWAY_MAC))
 
     own = Sender(EXIT.mac, "203.0.113.20")
     assert switch.frames() == [
