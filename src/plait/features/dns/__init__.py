@@ -2,7 +2,8 @@
 them and answers, so that neither disturbs the other.
 
 agent:       agent.py       the parts that a driver gets, and the resolver of a host without an agent
-             feed.py        the view as entries, and on-demand lookups for queries
+             feed.py        the view as entries
+             lookups.py     on-demand lookups for queries
              hooks.py       outside names for rules with domains, and for observers
              supervisor.py  keeps one resolver running, and feeds it; launcher.py starts it
 process:     process.py     `plait resolver`, and its connection to the agent

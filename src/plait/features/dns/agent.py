@@ -20,9 +20,10 @@ from plait.agent.part import Addition, Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.features.dns.feed import EntryFeed, NameLookups
+from plait.features.dns.feed import EntryFeed
 from plait.features.dns.hooks import NameHooks
 from plait.features.dns.launcher import socket_of
+from plait.features.dns.lookups import NameLookups
 from plait.features.dns.outputs import Outputs
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
 from plait.features.dns.resolver.outside_answers import OpenAddresses

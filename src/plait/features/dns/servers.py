@@ -1,12 +1,11 @@
-"""Endpoints' DNS queries over UDP, which are answered from the address that they were sent to.
+"""The resolver's servers for UDP and TCP, which receive endpoints' queries and send the answers.
 
 The source address is the endpoint's alias (flows/alias.py), which identifies its port. The endpoint may have
 asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO. Answers of an
 endpoint's own DNS server arrive in the same form, at a second port (`apps/host_services.py`).
 
-Endpoints' DNS queries over TCP (RFC 7766): pipelined on a connection, each with a length prefix.
-
-Rule: a client's connections, their open queries and their duration are all limited.
+Over TCP, queries are pipelined (RFC 7766). A client's connections, their open queries and their duration are
+all limited.
 """
 
 import asyncio

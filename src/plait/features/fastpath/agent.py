@@ -28,8 +28,9 @@ from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import entries, veth
 from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, unmapped
 from plait.features.fastpath.bpf.programs import Programs, stop_left
-from plait.features.fastpath.links import FastPathLinks, PacketSizes
+from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
+from plait.features.fastpath.packet_sizes import PacketSizes
 from plait.features.fastpath.wires import Wires
 from plait.flows import packet
 from plait.flows.address_numbers import mac_number

@@ -7,17 +7,6 @@ Rule 1: the switch sees a link come and go as it would see the device.
 Rule 2: an endpoint that has a link keeps it, regardless of the current options: its packets may be larger
 than the switch could take.
 Rule 3: a port learns nothing while a part has a reason against it (`SwitchOnly`).
-
-Larger packets between containers of this host, by which one stream carries more; see net/packet_sizes.
-
-    an endpoint sends bulk to others here, and none to elsewhere --> its packets may be larger
-    it sends bulk to elsewhere                                   --> they may not
-
-Rule 1: an endpoint has one limit for all its connections. A larger packet that leaves this host is cut in
-software: it arrives, but such a stream carries less than half.
-Rule 2: the limit follows from what the programs saw last, whatever an agent did before.
-
-Joining packets at the receiver instead costs more than it saves.
 """
 
 import asyncio
@@ -30,7 +19,7 @@ from functools import partial
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import DevicePart, Part, SwitchOnly
+from plait.agent.part import DevicePart, SwitchOnly
 from plait.apps.qos import dscp, rate_limit
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.programs import Programs
@@ -47,15 +36,11 @@ from plait.model.view.view import View
 from plait.net import links
 from plait.net.links import LinkState, LinkUnusable
 from plait.net.netlink_messages import request_changes
-from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
 from plait.retry import Retry
 
 log = structlog.get_logger("plait.fastpath")
-TICK_S = 0.1
-CALM_S = 2.0
-"""The time without bulk to elsewhere after which packets may be larger."""
 
 UNFOLLOWED = FaultKind("fast-path-links", "devices can't be followed ({error})", "restart the agent")
 UNCONNECTED = FaultKind(
@@ -346,32 +331,3 @@ class FastPathLinks(DevicePart):
                 dscp=mark or 0,
                 is_on_wire=segment is not None and place_of(segment)[1] is None,
             )
-
-
-class PacketSizes(Part):
-    """The bytes that endpoints may put into one packet. It begins when `programs` is set."""
-
-    def __init__(self) -> None:
-        self._limits: dict[int, int] = {}
-        """By the index of their device; only of endpoints that have sent bulk past the switch."""
-        self.programs: Programs | None = None
-
-    def limit(self, device: int) -> int:
-        """Return the limit of the endpoint with this device."""
-        return self._limits.get(device, USUAL_BYTES)
-
-    async def run(self) -> None:
-        """Run for ever."""
-        while True:
-            await asyncio.sleep(TICK_S)
-            if self.programs is None:
-                continue
-            wanted = {
-                device: LARGE_BYTES if near_s > away_s + CALM_S else USUAL_BYTES
-                for device, near_s, away_s in self.programs.bulk()
-            }
-            changed = wanted.items() - self._limits.items()
-            self._limits = wanted
-            for device, size_bytes in changed:
-                with suppress(OSError):  # The container ends, or its kernel knows no larger packets.
-                    await to_its_end(partial(set_sent, device, size_bytes))

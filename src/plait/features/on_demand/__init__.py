@@ -5,7 +5,7 @@ features/dns  the resolver asks ------------+--> inquiries.py -+
 networks.py   needed without any packet ----+                  +--> `Locations`   where they live --> the view
 agent.py      the switch has flows for it --+
 
-agent.py also expires unused endpoints
+expiry.py removes unused endpoints
 
 The records `OnDemandNetwork` and `Question` are in `model/`, because the view and the reach feed read them.
 """

@@ -20,7 +20,7 @@ from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning
 from plait.agent.state_cache import from_disk, to_disk
 from plait.agent.switch.access import SwitchLink
-from plait.features.dns.feed import NameLookups
+from plait.features.dns.lookups import NameLookups
 from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import MirrorEnd, Mirroring
 from plait.features.on_demand import inquiries, waiting
