@@ -47,6 +47,7 @@ from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
 from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
+from plait.model.messages import Message
 from plait.model.policy import GROUPS_CONTAINERS
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
@@ -288,10 +289,11 @@ class Driver:
 
     def _report_incompatible_hosts(self, names: Set[str]) -> None:
         """Report the hosts whose encryption is incompatible with this host's."""
-        problem = (
+        problem = Message(
             f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
-            f"host's {str(self.config.encryption)!r}: set the same value on all hosts"
-            + ("" if self.config.encryption is Encryption.OFF else ", and the same mesh_network")
+            f"host's {str(self.config.encryption)!r}",
+            "set the same value on all hosts"
+            + ("" if self.config.encryption is Encryption.OFF else ", and the same mesh_network"),
         )
         self.engine.components.set("encryption", problem if names else "ok")
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from plait.model import fault_kinds
 from plait.model.entities import Problem
 from plait.model.faults import Fault
+from plait.model.messages import Message, remedy_of
 from plait.reach.refusals import Refusals
 
 STARTING = "starting"
@@ -17,10 +18,14 @@ MAX_TEXT = 600
 
 
 class Components:
-    """`states` has "ok" or the problem for each component that has reported."""
+    """`states` has "ok" or the problem for each component that has reported.
+
+    `remedies` has those of the states that were given as a `Message`. The others have their kind's.
+    """
 
     def __init__(self) -> None:
         self.states: dict[str, str] = {}
+        self.remedies: dict[str, str] = {}
         self._details: dict[str, list[Fault]] = {}
         self._watchers: list[Callable[[str], None]] = []
 
@@ -30,14 +35,17 @@ class Components:
 
     def set(self, name: str, state: str) -> None:
         if self.states.get(name) != state:
-            self.states[name] = state
+            self.states[name] = str(state)
+            self.remedies.pop(name, None)
+            if remedy := remedy_of(state):
+                self.remedies[name] = remedy
             for watcher in self._watchers:
                 watcher(name)
 
     def set_problems(self, name: str, problems: Sequence[Fault | str]) -> None:
         """Set the state of a component that has any number of problems."""
         self._details[name] = [problem for problem in problems if isinstance(problem, Fault)]
-        self.set(name, "; ".join(map(str, problems)) or "ok")
+        self.set(name, Message.joined(problems) or "ok")
 
     def details(self, host: str) -> tuple[Problem, ...]:
         return tuple(fault.of("host", host) for faults in self._details.values() for fault in faults)

@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
+from plait.model.messages import Message
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import Unreachable
 from plait.store import keys
@@ -112,5 +113,7 @@ def unwritable(folder: Path) -> str:
     """Return why a folder can't be written or created, and the remedy; "" if it can."""
     nearest = next(path for path in (folder, *folder.absolute().parents) if path.exists())
     if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
-        return f"{nearest} is not a folder that this user can write to: choose another, or run as root"
+        return Message(
+            f"{nearest} is not a folder that this user can write to", "choose another, or run as root"
+        )
     return ""

@@ -232,7 +232,7 @@ class LiveTopology:
         except (StoreError, Invalid):
             if project is None:
                 raise
-            raise StoreUnavailable("the store can't be read: contact the cluster's operator") from None
+            raise StoreUnavailable("the store can't be read", "contact the cluster's operator") from None
         return Response(msgspec.json.encode(verdict), media_type="application/json", headers=_HEADERS)
 
     async def events(self, request: Request, project: str | None) -> Response:
@@ -242,7 +242,7 @@ class LiveTopology:
         """
         after = request.headers.get("last-event-id") or request.query_params.get("after")
         if after is not None and not re.fullmatch(r"[0-9]{1,19}", after):
-            raise Invalid(f"revision {after[:40]!r} is not a number: use one from the topology or an event")
+            raise Invalid(f"revision {after[:40]!r} is not a number", "use one from the topology or an event")
         await self._loaded(project)
         position = self._history.end if after is None else self._history.position_after(int(after))
         stream = self._stream(self._history, position, project)

@@ -7,9 +7,8 @@ from typing import ClassVar, TypedDict
 import click
 
 from plait.intent.errors import IntentError, NotFound
-from plait.manifest.text.nodes import Misstated
 from plait.model.checks import Invalid
-from plait.model.faults import split_message
+from plait.model.messages import Message, remedy_of
 from plait.store.api import StoreDenied, StoreError
 
 MEDIA_TYPE = "application/problem+json"
@@ -88,21 +87,14 @@ def problem_of(error: BaseException) -> Problem:
             return _problem(
                 "refused" if type(error) is IntentError else kind, status, error.problem, error.way_out
             )
-        case Misstated():
-            return _problem("invalid", 422, *split_message(str(error), start=len(f"{error.place}: ")))
-        case click.BadParameter() if error.message:
-            message = error.format_message()
-            return _problem("invalid", 422, *split_message(message, start=message.find(error.message)))
-        case Invalid():
-            return _problem("invalid", 422, *split_message(str(error)))
-        case click.UsageError():
-            return _problem("invalid", 422, *split_message(error.format_message()))
+        case Invalid() | click.UsageError():
+            return _quoting("invalid", 422, error)
         case click.ClickException():
-            return _problem("refused", 409, *split_message(error.format_message()))
+            return _quoting("refused", 409, error)
         case StoreDenied():
-            return _problem("forbidden", 403, *split_message(str(error)))
+            return _quoting("forbidden", 403, error)
         case StoreError():
-            return _problem("unavailable", 503, *split_message(str(error)))
+            return _quoting("unavailable", 503, error)
     return _problem("fault", 500, "the server failed", "its log has the reason")
 
 
@@ -116,13 +108,19 @@ def reworded(problem: Problem, reword: Callable[[str], str]) -> Problem:
     }
 
 
-def _problem(kind: str, status: int, problem: str, way_out: str | None) -> Problem:
+def _quoting(kind: str, status: int, error: Exception) -> Problem:
+    line = error.format_message() if isinstance(error, click.ClickException) else str(error)
+    message = Message.ending_in(line, remedy_of(error))
+    return _problem(kind, status, message.problem, message.remedy)
+
+
+def _problem(kind: str, status: int, problem: str, remedy: str) -> Problem:
     return Problem(
         type=f"/problems/{kind}",
         status=status,
         # The title SHOULD NOT change from occurrence to occurrence (RFC 9457, 3.1.3).
         title=kind.replace("-", " ").capitalize(),
         problem=problem,
-        way_out=way_out,
-        detail=problem if way_out is None else f"{problem}: {way_out}",
+        way_out=remedy or None,
+        detail=str(Message(problem, remedy)),
     )

@@ -157,7 +157,7 @@ def _tcp_socket(listener: Listener) -> socket.socket:
     except OSError as error:
         reason = str(error.strerror).partition(" (")[0]
         raise Invalid(
-            f"port {listener.port} of {listener.host} can't be opened ({reason}): choose another --listen"
+            f"port {listener.port} of {listener.host} can't be opened ({reason})", "choose another --listen"
         ) from None
     # Connections inherit it. Without it, the body of each answer waits 40 ms for the ACK of its header.
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -171,11 +171,11 @@ def tls_context(certificate: Path, key: Path) -> ssl.SSLContext:
         load_key_pair(made, certificate, key)
     except ssl.SSLError:
         raise Invalid(
-            f"{certificate} and {key} are not a certificate and its key: name PEM files without a password"
+            f"{certificate} and {key} are not a certificate and its key", "name PEM files without a password"
         ) from None
     except OSError as error:
         raise Invalid(
-            f"{error.filename} can't be read ({error.strerror}): correct --tls-cert or --tls-key"
+            f"{error.filename} can't be read ({error.strerror})", "correct --tls-cert or --tls-key"
         ) from None
     return made
 
@@ -199,6 +199,6 @@ def own_certificate(folder: Path, host: str) -> tuple[Path, Path]:
         write(certificate, made.certificate)
     except OSError as error:
         raise Invalid(
-            f"{certificate} can't be written ({error.strerror}): choose another --state-dir"
+            f"{certificate} can't be written ({error.strerror})", "choose another --state-dir"
         ) from None
     return certificate, key

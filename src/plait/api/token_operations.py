@@ -8,6 +8,7 @@ import click
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role, Token
 from plait.intent.cluster.silent_hosts import utc_text
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import DEFAULT_PROJECT, Context, Operations
 from plait.operations.parameters import SECONDS, OneOf
@@ -59,14 +60,14 @@ async def create(
 ) -> Result[NewToken]:
     """Create a token, and print it. The store keeps only its hash."""
     if all_projects and role == Role.MEMBER:
-        raise click.UsageError("a member has one project: leave --all-projects out, or choose --role admin")
+        raise UsageError("a member has one project", "leave --all-projects out, or choose --role admin")
     if role == Role.ADMIN and context.project != DEFAULT_PROJECT and not all_projects:
-        raise click.UsageError(
-            f"an admin has all projects, not only {context.project!r}: "
-            "choose --role member, or add --all-projects"
+        raise UsageError(
+            f"an admin has all projects, not only {context.project!r}",
+            "choose --role member, or add --all-projects",
         )
     if lasts_s is not None and not 0 < lasts_s <= _LONGEST_S:
-        raise click.UsageError(f"a token can't last {lasts_s:g} s: choose 1s to 3650d, or leave --lasts out")
+        raise UsageError(f"a token can't last {lasts_s:g} s", "choose 1s to 3650d, or leave --lasts out")
     caller = Caller(name, Role(role), None if all_projects or role == Role.ADMIN else context.project)
     expires_at = None if lasts_s is None else time.time() + lasts_s
     made, text = await tokens.create(context.store, caller, expires_at=expires_at)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from plait.intent.errors import IntentError, NotFound, counted
+from plait.model.messages import Message
 from plait.operations.operation import Operation
 from plait.operations.results import Result
 from plait.store.api import Snapshot, Store, StoreUnavailable
@@ -89,7 +90,6 @@ async def answer(
     """Return the result of an operation that has failed with `error`, from the agent; else raise an error."""
     from plait.diagnose.agent_view import ViewStore
     from plait.intent import Intent
-    from plait.model.faults import split_message
 
     subject, _, verb = operation.path.rpartition(" ")
     is_question = operation.path in _QUESTIONS or (subject in _IN_VIEWS and verb in ("list", "show"))
@@ -97,9 +97,9 @@ async def answer(
     if view is None:
         raise error
     if not is_question:
-        cause, _ = split_message(str(error))
+        cause = Message.quoting(error).problem
         raise StoreUnavailable(
-            f"'plait {operation.path}' needs the store, but {cause}; {view.outage}: {view.remedy}"
+            f"'plait {operation.path}' needs the store, but {cause}; {view.outage}", view.remedy
         )
     store = ViewStore(view)
     session.agent_view, session.intent = view, Intent(store, project=session.project)

@@ -36,8 +36,8 @@ def check_name(host: str) -> None:
     checks.name(host, "host")
     if len(host) > LONGEST_NAME:
         raise Invalid(
-            f"host {host!r} has more than {LONGEST_NAME} characters, too many for a certificate: choose "
-            "another name with --name"
+            f"host {host!r} has more than {LONGEST_NAME} characters, too many for a certificate",
+            "choose another name with --name",
         )
 
 

@@ -292,10 +292,10 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
         public = csr.public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm, InvalidSignature):
         raise Invalid(
-            "the certificate signing request can't be parsed: join with 'plait cluster join'"
+            "the certificate signing request can't be parsed", "join with 'plait cluster join'"
         ) from None
     if not is_proven or not isinstance(public, ec.EllipticCurvePublicKey):
         raise Invalid(
-            "the certificate signing request is not signed by its own key: join with 'plait cluster join'"
+            "the certificate signing request is not signed by its own key", "join with 'plait cluster join'"
         )
     return public

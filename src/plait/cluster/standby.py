@@ -88,7 +88,7 @@ def read(file: Path) -> Copy:
         header = msgspec.json.decode(data.removeprefix(b"\xef\xbb\xbf").partition(b"\n")[0], type=_Header)
         if dump_file.digest_of(header.membership) == header.membership_sha256:
             return Copy(dump.store, dump.records, header.membership, header.origin)
-    raise StoreError(f"{file} is damaged in line 1: name another copy")
+    raise StoreError(f"{file} is damaged in line 1", "name another copy")
 
 
 class Comparison(msgspec.Struct, frozen=True):

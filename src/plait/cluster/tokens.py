@@ -43,7 +43,7 @@ def parse(text: str) -> Token:
     """Parse a token, even if a terminal or an email wrapped it. Raises Invalid, without the secret."""
     parts = _FORM.fullmatch("".join(text.split()).lower())
     if parts is None or not 0 < int(parts[4]) < 1 << 16:
-        raise Invalid("this is not a join token: create one with 'plait cluster token' on a manager")
+        raise Invalid("this is not a join token", "create one with 'plait cluster token' on a manager")
     written = (parts[3].strip("[]") + parts[5]).split("_")
     address, *others = (str(checks.ip(address, "the token's address")) for address in written)
     return Token(parts[1], parts[2], address, int(parts[4]), tuple(others))

@@ -135,7 +135,7 @@ def find_compose(folder: Path) -> Compose:
             if (tuple(map(int, re.findall(r"\d+", version))) or OLDEST) >= OLDEST:
                 return Compose(command, folder)
             found = f"Compose {version}"
-    raise Invalid(f"this host has {found}: install Compose {'.'.join(map(str, OLDEST))} or newer")
+    raise Invalid(f"this host has {found}", f"install Compose {'.'.join(map(str, OLDEST))} or newer")
 
 
 def docker(*arguments: str) -> str:
@@ -178,7 +178,7 @@ def _decoded(text: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.DecodeError as error:
-        raise Invalid(f"Docker's answer can't be read ({error}): use 'plait docker override'") from None
+        raise Invalid(f"Docker's answer can't be read ({error})", "use 'plait docker override'") from None
 
 
 def _run(command: Sequence[str], folder: Path | None = None) -> str:
@@ -187,7 +187,7 @@ def _run(command: Sequence[str], folder: Path | None = None) -> str:
             command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
         )
     except OSError as error:
-        raise Invalid(f"{command[0]} can't be run ({error.strerror}): install Docker") from None
+        raise Invalid(f"{command[0]} can't be run ({error.strerror})", "install Docker") from None
     if done.returncode:
         lines = done.stderr.strip().splitlines() or [f"{command[0]} has ended with status {done.returncode}"]
         raise Invalid(lines[-1].strip().removeprefix("Error response from daemon: "))

@@ -67,13 +67,13 @@ def text_of(file: Path) -> str:
         content = sys.stdin.buffer.read(MAX_CONFIGURATION_BYTES + 1)
         if len(content) > MAX_CONFIGURATION_BYTES:
             raise Invalid(
-                f"standard input has more than {MAX_CONFIGURATION_BYTES:,} bytes: give a compose file"
+                f"standard input has more than {MAX_CONFIGURATION_BYTES:,} bytes", "give a compose file"
             )
         return decoded(content)
     except OSError as error:
         raise Invalid(f"{file} can't be read: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise Invalid(f"{file} is no text: save it as UTF-8") from None
+        raise Invalid(f"{file} is no text", "save it as UTF-8") from None
 
 
 def _with_dot_env(folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
@@ -90,7 +90,7 @@ def _default_files() -> list[Path]:
         )
         if main:
             return [main[0], *overrides[:1]]
-    raise Invalid("there is no compose.yaml in this folder or above it: name the project's files by -f")
+    raise Invalid("there is no compose.yaml in this folder or above it", "name the project's files by -f")
 
 
 def interpolated(text: str, variables: Mapping[str, str]) -> str:
@@ -114,14 +114,14 @@ def _expanded(
         elif token["bare"]:
             result += variables.get(token["bare"], "")
         elif not token["name"]:
-            raise Invalid(f"{text!r} names no variable: write ${{NAME}}, or $$ for a dollar sign")
+            raise Invalid(f"{text!r} names no variable", "write ${NAME}, or $$ for a dollar sign")
         else:
             value, operator = variables.get(token["name"]), token["operator"]
             is_set = bool(value) if operator.startswith(":") else value is not None
             takes_rest = is_set == operator.endswith("+")
             rest, at = _expanded(text, at, variables, depth=depth + 1, is_used=is_used and takes_rest)
             if takes_rest and is_used and operator.endswith("?"):
-                raise Invalid(f"variable {token['name']} is required: {rest or 'set it'}")
+                raise Invalid(f"variable {token['name']} is required", rest or "set it")
             result += rest if takes_rest else value or ""
         if len(result) > _MAX_CHARACTERS:
             raise Invalid(f"the value has more than {_MAX_CHARACTERS:,} characters, with its variables")
@@ -137,7 +137,7 @@ def with_env_file(file: str, text: str, known: Mapping[str, str], *, fixed: Cont
         place = Position(file, text.count("\n", 0, at) + 1)
         found = _ASSIGNMENT.match(text, at)
         if found is None:
-            raise place.error("the line sets no variable: write NAME=VALUE, and close its quotes")
+            raise place.error("the line sets no variable", "write NAME=VALUE, and close its quotes")
         at = found.end()
         try:
             value = _value(found, variables)

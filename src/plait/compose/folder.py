@@ -82,7 +82,7 @@ class ProjectFolder:
     def read(self) -> Texts:
         texts = Texts(_read(self.override), _read(self.env_file))
         if texts.override and not texts.override.startswith(_HEADER[:22]):
-            raise Invalid(f"{self.override} was not written by 'plait docker move': delete or rename it")
+            raise Invalid(f"{self.override} was not written by 'plait docker move'", "delete or rename it")
         return texts
 
     def moved(self, project: str, lines: Iterable[str], services: Sequence[str]) -> Texts:
@@ -90,7 +90,7 @@ class ProjectFolder:
         files = [os.path.relpath(each, self.path) for each in (*self.files, self.override)]
         for each in files:
             if self.separator in each or "'" in each or not each.isprintable():
-                raise Invalid(f"COMPOSE_FILE can't name the file {each!r}: rename it")
+                raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
         settings = f"COMPOSE_FILE='{self.separator.join(files)}'\n"
         settings += f"COMPOSE_PROJECT_NAME={self.project_name}\n" if self.project_name else ""
         named = [_SERVICES + " ".join(services)] if services else []
@@ -125,13 +125,13 @@ def find_folder(
 ) -> ProjectFolder:
     """Return the folder for Compose's options `--file`, `--env-file` and `--project-name`. Raises Invalid."""
     if "COMPOSE_FILE" in environment:
-        raise Invalid("the variable COMPOSE_FILE would override .env: unset it, and name the files by -f")
+        raise Invalid("the variable COMPOSE_FILE would override .env", "unset it, and name the files by -f")
     sources = find(files, env_files, environment)
     if not files and sources.files[0].is_absolute() and sources.folder in Path.cwd().parents:
-        raise Invalid(f"the project is in {sources.folder}: run this there")
+        raise Invalid(f"the project is in {sources.folder}", "run this there")
     own = tuple(Path(os.path.abspath(each)) for each in sources.files if each.name != OVERRIDE_FILE)
     if not own:
-        raise Invalid(f"{OVERRIDE_FILE} is the file that this command writes: name the project's own by -f")
+        raise Invalid(f"{OVERRIDE_FILE} is the file that this command writes", "name the project's own by -f")
     return ProjectFolder(
         path=sources.folder if files and not env_files else Path.cwd(),
         files=own,
@@ -149,4 +149,4 @@ def _read(file: Path) -> str:
     try:
         return file.read_bytes().decode()
     except UnicodeDecodeError:
-        raise Invalid(f"{file} is no text: save it as UTF-8") from None
+        raise Invalid(f"{file} is no text", "save it as UTF-8") from None

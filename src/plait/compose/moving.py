@@ -47,8 +47,8 @@ class Mover:
         self.config = self._plain.config()
         if self._before.project not in ("", self.config.name):
             raise Invalid(
-                f"{folder.override} belongs to project {self._before.project!r}: give {self.config.name!r} "
-                "a folder of its own, or delete that file if it is a copy"
+                f"{folder.override} belongs to project {self._before.project!r}",
+                f"give {self.config.name!r} a folder of its own, or delete that file if it is a copy",
             )
         self._own, self._others = self._containers()
         self._running = {each.service for each in self._own if each.is_running}
@@ -78,7 +78,7 @@ class Mover:
                 # The override file alone proves nothing, because it may be a copy of another host's.
                 if named is None and not (self._before.override and name in _services(self._own)):
                     raise Invalid(
-                        f"service {name!r} runs on {hosts}: name the services of this host, or say --all"
+                        f"service {name!r} runs on {hosts}", "name the services of this host, or say --all"
                     )
                 if moved.services[name].has_data:
                     warnings.append(
@@ -99,7 +99,7 @@ class Mover:
     def plan_return(self) -> Plan:
         """Check the move back. The project stays stopped if its data is on another host."""
         if not (replaced := _replaced_networks(self.config)) and self._before == self._before.without_plait():
-            raise Invalid(f"project {self.config.name!r} is not moved: 'docker compose up -d' starts it")
+            raise Invalid(f"project {self.config.name!r} is not moved", "'docker compose up -d' starts it")
         obstacles.check_strangers(replaced, self._others)
         obstacles.check_variables(self.config, self._own)
         texts, services = self._before.without_plait(), self.config.services

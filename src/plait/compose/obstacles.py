@@ -27,7 +27,8 @@ def check_split(config: Config, here: Collection[str]) -> None:
     for name in here:
         if name not in config.services:
             raise Invalid(
-                f"project {config.name!r} has no service {name!r}: choose from {', '.join(config.services)}"
+                f"project {config.name!r} has no service {name!r}",
+                f"choose from {', '.join(config.services)}",
             )
     for name, service in config.services.items():
         modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
@@ -36,7 +37,7 @@ def check_split(config: Config, here: Collection[str]) -> None:
         ties += [("links", each.partition(":")[0]) for each in service.links]
         for key, other in ties:
             if name in here and other in config.services and other not in here:
-                raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}: name both")
+                raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
 
 
 def split_volumes(config: Config, here: Collection[str]) -> Iterator[str]:
@@ -55,8 +56,8 @@ def check_files(files: Iterable[Path], own: Iterable[Container]) -> None:
         for file in map(Path, container.files):
             if file.name != OVERRIDE_FILE and os.path.exists(file) and os.path.realpath(file) not in known:
                 raise Invalid(
-                    f"container {container.name} was created from {file}: name all its files by -f, or run "
-                    "'docker compose up -d --force-recreate' first"
+                    f"container {container.name} was created from {file}",
+                    "name all its files by -f, or run 'docker compose up -d --force-recreate' first",
                 )
 
 
@@ -67,8 +68,8 @@ def check_variables(config: Config, own: Iterable[Container]) -> None:
             has = container.environment.get(name, "").replace("$", "$$")
             if value is not None and value != has and not name.startswith("COMPOSE_"):
                 raise Invalid(
-                    f"container {container.name} would get another value of {name}: set the variables "
-                    "that it was started with, or run 'docker compose up -d' first"
+                    f"container {container.name} would get another value of {name}",
+                    "set the variables that it was started with, or run 'docker compose up -d' first",
                 )
 
 
@@ -77,8 +78,8 @@ def check_strangers(networks: Collection[str], others: Iterable[Container]) -> N
     for container in others:
         for network in sorted(container.networks.intersection(networks)):
             raise Invalid(
-                f"container {container.name} is in network {network}, but is no service of the project: "
-                f"remove it, or run 'docker network disconnect {network} {container.name}'"
+                f"container {container.name} is in network {network}, but is no service of the project",
+                f"remove it, or run 'docker network disconnect {network} {container.name}'",
             )
 
 

@@ -78,8 +78,8 @@ class _ProjectReader:
             place, sections = _place(file, document), _fields(document)
             if (include := sections.get("include", _NOTHING)).value:
                 raise place.below("include", include).error(
-                    "other projects are not read: run \"docker compose --profile '*' config | "
-                    'plait docker override -f -"'
+                    "other projects are not read",
+                    "run \"docker compose --profile '*' config | plait docker override -f -\"",
                 )
             own = self._section(document, "services", place)
             extended = {key: self._extended(file, document, key, depth=0) for key in _fields(own)}
@@ -98,14 +98,14 @@ class _ProjectReader:
     def _name(self, given: str | None, documents: list[tuple[Path, Node]]) -> str:
         if given and given != _normalized(given):
             raise Invalid(
-                f"project name {given!r} is not Compose's: use lower-case letters, digits, '-' and '_'"
+                f"project name {given!r} is not Compose's", "use lower-case letters, digits, '-' and '_'"
             )
         written = [self._field(document, "name", _place(file, document)) for file, document in documents]
         names = [self._value(each) for each in written if each.tag != RESET]
         last = next((each for each in reversed(names) if each), "")
         if name := given or _normalized(last) or _normalized(self._sources.folder.name):
             return name
-        raise Invalid(f"the folder {str(self._sources.folder)!r} gives no project name: say --project-name")
+        raise Invalid(f"the folder {str(self._sources.folder)!r} gives no project name", "say --project-name")
 
     def _section(self, document: Node, name: str, place: Position) -> Node:
         section = _fields(document).get(name, _NOTHING)
@@ -123,7 +123,7 @@ class _ProjectReader:
             return merged(_NOTHING, own)
         place = place.below("extends", extends)
         if depth > MAX_DEPTH:
-            raise place.error("services extend each other in a circle: remove one 'extends'")
+            raise place.error("services extend each other in a circle", "remove one 'extends'")
         if not isinstance(extends.value, dict):
             extends = Node({"service": extends}, extends.line)
         base, other = (self._value(self._field(extends, each, place)) for each in ("service", "file"))
@@ -132,7 +132,7 @@ class _ProjectReader:
         for candidate in self._parsed(file) if other else [document]:
             if base in _fields(_fields(candidate).get("services", _NOTHING)):
                 return merged(self._extended(file, candidate, base, depth=depth + 1), own)
-        raise place.error(f"{_shown(file)} has no service {base!r}: correct the name")
+        raise place.error(f"{_shown(file)} has no service {base!r}", "correct the name")
 
     def _service(self, service: Node, place: Position) -> Node:
         """Return the fields about networks, each in the one form in which it is merged."""
@@ -183,7 +183,7 @@ class _ProjectReader:
         if node.tag == RESET:
             return node._replace(value=None)
         if isinstance(node.value, list | dict):
-            raise place.error("this is a list or a mapping: write a text")
+            raise place.error("this is a list or a mapping", "write a text")
         try:
             self._value(node)
         except Invalid as error:
@@ -206,11 +206,11 @@ class _ProjectReader:
             found[key] = ComposeService(() if has_mode else named or (DEFAULT,), dns)
             if unknown := sorted({*named} - {DEFAULT, *networks}):
                 raise Invalid(
-                    f"service {key!r} is in network {unknown[0]!r}, which no file declares: add one by -f"
+                    f"service {key!r} is in network {unknown[0]!r}, which no file declares", "add one by -f"
                 )
         if not found:
             raise Invalid(
-                f"{', '.join(map(_shown, self._sources.files))}: there are no services: name a compose file"
+                f"{', '.join(map(_shown, self._sources.files))}: there are no services", "name a compose file"
             )
         if any(DEFAULT in each.networks for each in found.values()):
             networks = {DEFAULT: _NOTHING, **networks}
@@ -260,7 +260,9 @@ def _fields(node: Node) -> dict[str, Node]:
 def _mapping(node: Node, place: Position) -> dict[str, Node]:
     """Return the fields of a node that has to be a mapping, or nothing. Raises Misstated."""
     if node.tag != RESET and not isinstance(node.value, dict | None):
-        raise place.error("this is a text or a list: write a mapping, with a line 'NAME: ...' for each entry")
+        raise place.error(
+            "this is a text or a list", "write a mapping, with a line 'NAME: ...' for each entry"
+        )
     return _fields(node)
 
 

@@ -42,12 +42,12 @@ class PoolCA:
         """Create a new CA. Raises Invalid if `folder` already has one, or can't be written."""
         paths = _paths(folder)
         if paths.certificate.exists():
-            raise Invalid(f"{folder} already has a CA, which hosts may trust: choose another folder")
+            raise Invalid(f"{folder} already has a CA, which hosts may trust", "choose another folder")
         made = cls(folder, certificates.new_authority(now))
         try:
             paths.write(made.identity)
         except OSError as error:
-            raise Invalid(f"{folder} can't be written: {error.strerror}: choose another folder") from None
+            raise Invalid(f"{folder} can't be written: {error.strerror}", "choose another folder") from None
         return made
 
     @classmethod
@@ -58,11 +58,11 @@ class PoolCA:
             identity = _paths(folder).read()
             is_whole = certificates.is_key_of(identity.key, identity.certificate)
         except OSError as error:
-            raise Invalid(f"no CA in {folder}: {error.strerror}: {way_out}") from None
+            raise Invalid(f"no CA in {folder}: {error.strerror}", way_out) from None
         except (ValueError, TypeError):
             is_whole = False
         if not is_whole:
-            raise Invalid(f"the CA in {folder} is damaged: {way_out}")
+            raise Invalid(f"the CA in {folder} is damaged", way_out)
         return cls(folder, identity)
 
     @property
@@ -74,8 +74,8 @@ class PoolCA:
         for each in controllers:
             if each.authority != self.fingerprint:
                 raise Invalid(
-                    f"the CA in {self.folder} is not that of controller {each.name!r}: copy the folder from "
-                    "there"
+                    f"the CA in {self.folder} is not that of controller {each.name!r}",
+                    "copy the folder from there",
                 )
 
     def issue(self, host: str, now: float) -> Identity:

@@ -73,7 +73,7 @@ class ControllerProcess:
         except OSError as error:
             ports = f"ports {options.openflow_port} and {options.ovsdb_port}"
             reason = os.strerror(error.errno) if error.errno else str(error)
-            raise Invalid(f"can't listen at {options.listen}, {ports}: {reason}: choose others") from None
+            raise Invalid(f"can't listen at {options.listen}, {ports}: {reason}", "choose others") from None
         await self._membership.part()
 
     def _hold(self, held: ClaimedHosts) -> None:

@@ -39,7 +39,7 @@ async def enrol(
     """
     config_of(host)
     if folder.resolve() == authority.folder.resolve():
-        raise Invalid(f"folder {folder} holds the CA's key, which no host may have: choose another")
+        raise Invalid(f"folder {folder} holds the CA's key, which no host may have", "choose another")
     controllers = list((await read_pool(store)).controllers.values())
     if not controllers:
         raise IntentError(
@@ -59,7 +59,7 @@ async def enrol(
         for name, content in contents.items():
             files.write(folder / name, content, mode=0o600 if name == KEY else 0o644)
     except OSError as error:
-        raise Invalid(f"{folder} can't be written: {error.strerror}: choose another folder") from None
+        raise Invalid(f"{folder} can't be written: {error.strerror}", "choose another folder") from None
     return controllers
 
 

@@ -10,7 +10,6 @@ import msgspec
 
 from plait.intent.cluster.silent_hosts import since_text
 from plait.model.codec import encode
-from plait.model.faults import split_message
 from plait.model.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Compare, Put, Revision, Snapshot, StoreError, Write
@@ -85,11 +84,10 @@ class ViewStore(MemoryStore):
         return await super().snapshots(prefixes)
 
     async def problems(self) -> tuple[str, ...]:
-        cause, _ = split_message(self._view.reason)
-        return (f"{cause}: {self._view.remedy}",)
+        return (f"{self._view.reason}: {self._view.remedy}",)
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> NoReturn:
         await self.grant(0)
 
     async def grant(self, ttl_s: float) -> NoReturn:
-        raise StoreError(f"an agent's view can't be changed: {self._view.remedy}")
+        raise StoreError("an agent's view can't be changed", self._view.remedy)

@@ -86,7 +86,7 @@ def outside_ends(client: str, address: str) -> tuple[str, str]:
     one, other = spelling.address(client), spelling.address(address)
     if one.version != other.version:
         raise Invalid(
-            f"{client} and {address} have different IP versions: choose two addresses of one version"
+            f"{client} and {address} have different IP versions", "choose two addresses of one version"
         )
     return str(one), str(other)
 

@@ -94,8 +94,7 @@ def explained(problems: Sequence[Problem]) -> Iterator[Problem]:
             )
             yield replace(problem, explained_by=tuple(causes))
         else:
-            fault = fault_kinds.UNCODED.quoting(problem.text)
-            yield replace(problem, code=fault.kind.code, remedy=fault.remedy)
+            yield replace(problem, code=fault_kinds.UNCODED.code, remedy=fault_kinds.UNCODED.remedy)
 
 
 def line_of(problem: Problem) -> str:

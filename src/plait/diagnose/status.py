@@ -137,9 +137,10 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         elif state.health is not None:
             if not state.alive:
                 yield fault_kinds.SWITCH_NOT_SET_UP()
-            yield from (
-                components.fault_of(name, text) for name, text in state.health.components if text != "ok"
-            )
+            remedies = dict(state.health.remedies)
+            for name, text in state.health.components:
+                if text != "ok":
+                    yield components.fault_of(name, text, remedies.get(name))
         elif state.agentless is not None and state.alive:
             yield fault_kinds.NO_CONTROLLER(details=ports)
         elif state.agentless is not None:

@@ -190,10 +190,11 @@ class Probe(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if self.kind.has_ports and not 1 <= self.number <= 65535:
-            raise Invalid(f"{self.kind} port {self.number} is out of range: choose 1 to 65535")
+            raise Invalid(f"{self.kind} port {self.number} is out of range", "choose 1 to 65535")
         if self.size_bytes is not None and not MIN_SIZE_BYTES <= self.size_bytes <= MAX_SIZE_BYTES:
             raise Invalid(
-                f"size {self.size_bytes} is out of range: choose {MIN_SIZE_BYTES} to {MAX_SIZE_BYTES} bytes"
+                f"size {self.size_bytes} is out of range",
+                f"choose {MIN_SIZE_BYTES} to {MAX_SIZE_BYTES} bytes",
             )
 
     @property

@@ -13,9 +13,9 @@ INTRODUCTION = """\
 Each problem in `plait status -o json` and in the API has a `code`, a `severity`, a `text` and a `remedy`.
 Match on the code in scripts and alerts, because texts may change. The metric `plait_cluster_faults` counts
 problems by code. `explained_by` lists the codes of present problems that are likely causes: fix those first.
-`plait doctor -o json` has the same codes. What only its own checks find is a `self-check`, with the `check`.
+`plait doctor -o json` has the same codes. Some faults are found only by the doctor, because it sends probes.
 
-With a warning the object still works, at least in part. `self-check` and `other` can have either severity.
+With a warning the object still works, at least in part. The code `other` can have either severity.
 Many problems quote an error, and then have its more exact text and remedy. The two codes
 `container-no-*` serve `plait why`; the status shows them as part of `containers` and `container-names`.
 

@@ -6,8 +6,10 @@ from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 
 from plait.agent.options.config import Config
+from plait.agent.options.option import ConfigError
+from plait.doctor import faults
 from plait.doctor.checks import agents, cluster, devices, paths, programs, switch, underlay
-from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, error_of, gather
+from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, gather
 from plait.intent.errors import IntentError
 from plait.model.typos import did_you_mean
 from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
@@ -170,16 +172,16 @@ def _report(config: Config, outcomes: list[_Outcome]) -> Report:
 def _row(check: str, finding: Finding) -> FindingRow:
     return {
         "check": check,
-        "severity": finding.severity,
+        "severity": "warning" if finding.fault.kind.is_warning else "error",
         "problem": finding.problem,
         "remedy": finding.remedy,
         "fixable": finding.fix is not None,
-        "code": finding.code,
+        "code": finding.fault.kind.code,
     }
 
 
-def refused_options(message: str) -> Report:
+def refused_options(refusal: ConfigError) -> Report:
     """Return the report for options that no agent would start with."""
-    finding = _row("options", error_of(message))
+    finding = _row("options", Finding(faults.OPTIONS_REFUSED.quoting(refusal)))
     check: CheckRow = {"check": "options", "state": "found", "detail": ""}
     return {"host": "", "well": False, "checks": [check], "findings": [finding], "fixed": []}

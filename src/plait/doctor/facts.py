@@ -22,8 +22,7 @@ from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import LiveHost, Network, Subnet
-from plait.model.fault_kinds import SELF_CHECK
-from plait.model.faults import split_message
+from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
@@ -48,17 +47,22 @@ FAILURES = (StoreError, Invalid, CallFailed, Unreachable, ConnectionLost, OvsdbE
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem and its remedy. `fix` carries the remedy out, where that can't interrupt any traffic.
+    """A fault that a check has found. `fix` applies its remedy, where that can't interrupt any traffic.
 
     `is_advice`: all works as it was declared, so the finding is no part of the verdict of `plait status`.
     """
 
-    severity: Severity
-    problem: str
-    remedy: str
+    fault: Fault
     fix: Fix | None = None
     is_advice: bool = False
-    code: str = SELF_CHECK.code
+
+    @property
+    def problem(self) -> str:
+        return self.fault.problem
+
+    @property
+    def remedy(self) -> str:
+        return self.fault.remedy
 
 
 Results = AsyncIterator[Finding | str]
@@ -70,27 +74,6 @@ class Skipped(Exception):
 
 
 _UNASKED = Skipped("it was not asked")
-
-
-def error(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
-    """Return the finding of something that is broken."""
-    return Finding("error", problem, remedy, fix)
-
-
-def warning(problem: str, remedy: str, fix: Fix | None = None) -> Finding:
-    """Return the finding of something that is slow, unsafe, or about to break."""
-    return Finding("warning", problem, remedy, fix)
-
-
-def advice(problem: str, remedy: str) -> Finding:
-    """Return the warning about a choice that works, but that a better one should replace."""
-    return Finding("warning", problem, remedy, is_advice=True)
-
-
-def error_of(message: str) -> Finding:
-    """Return the finding for the message of one of Plait's errors."""
-    problem, remedy = split_message(message)
-    return error(problem, remedy or "read the agent's log")
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,10 +17,12 @@ from plait.agent.switch.underlay import underlay_address
 from plait.cluster import etcd
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import JOIN_PORT
-from plait.doctor.facts import Facts, Finding, error
+from plait.doctor import faults
+from plait.doctor.facts import Facts, Finding
 from plait.features import OPENINGS, Hook
 from plait.features.encryption.kernel import mesh_path
 from plait.model.entities import LiveHost
+from plait.model.faults import Fault
 from plait.model.host_uplink import version_of
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
 from plait.model.tunnels import Tunnel, own_ports
@@ -35,8 +37,6 @@ from plait.reach.opening import Plane
 FEATURE_OPENINGS: Hook[Callable[[Config], Iterable[Opening]]] = Hook(OPENINGS)
 
 RELAYS = Opening("udp", FIRST_RELAY_PORT, LAST_RELAY_PORT)
-OPEN = "plait cluster firewall"
-"""The command that opens a host's firewall, or prints the commands."""
 
 
 def of_managers() -> list[Opening]:
@@ -99,8 +99,8 @@ def _plain(config: Config, living: Collection[LiveHost]) -> list[Opening]:
     return [*(of_tunnel(Tunnel(*each)) for each in tunnels.items()), *gossip]
 
 
-async def lost_between_hosts(facts: Facts, problem: str, remedy: str, *ports: Opening) -> Finding:
-    """Return the error for packets between hosts; `remedy` applies unless this host's firewall drops them.
+async def lost_between_hosts(facts: Facts, fault: Fault, *ports: Opening) -> Finding:
+    """Return the error for packets between hosts: `fault`, unless this host's firewall drops them.
 
     `ports`: those of the packets. With encryption they travel inside the mesh, so its openings count instead.
     """
@@ -116,28 +116,31 @@ async def lost_between_hosts(facts: Facts, problem: str, remedy: str, *ports: Op
             found += blocks(tables, on_underlay(facts.config, of_managers()))
         return found
 
-    return _finding(problem, remedy, await asyncio.to_thread(find))
+    return _finding(fault, await asyncio.to_thread(find))
 
 
-async def lost_to_server(facts: Facts, problem: str, remedy: str, port: int) -> Finding:
+async def lost_to_server(facts: Facts, fault: Fault, port: int) -> Finding:
     """Return the error for a TCP port that this host can't connect to."""
 
     def find() -> list[Block]:
         return blocks(listing.read(), on_underlay(facts.config, [Opening("tcp", port)]))
 
-    return _finding(
-        problem, remedy, [each for each in await asyncio.to_thread(find) if each.drop.is_outgoing]
-    )
+    return _finding(fault, [each for each in await asyncio.to_thread(find) if each.drop.is_outgoing])
 
 
-def _finding(problem: str, remedy: str, blocked: list[Block]) -> Finding:
+def _finding(fault: Fault, blocked: list[Block]) -> Finding:
     if not blocked:
-        return error(problem, remedy)
+        return Finding(fault)
     drop = blocked[0].drop
     allowed = ", ".join(dict.fromkeys(str(each.opening) for each in blocked))
     is_saved = all(each.is_ufw or each.is_firewalld for each in blocked)
-    return error(
-        f"{problem}; this host's firewall has '{drop.rule}' ({drop.table.tool}, table {drop.table.name})",
-        f"allow {allowed} on this host{'' if is_saved else ', also in the saved rules'}: "
-        + "; ".join(commands(blocked)),
+    fault = faults.FIREWALL_DROPS(
+        lost_packets=fault.problem,
+        rule=drop.rule,
+        tool=drop.table.tool,
+        table=drop.table.name,
+        ports=allowed,
+        details="" if is_saved else ", also in the saved rules",
+        commands="; ".join(commands(blocked)),
     )
+    return Finding(fault)

@@ -17,6 +17,7 @@ from plait.cluster.standby_keeper import Keeper
 from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import LiveHost, ProblemReport
+from plait.model.messages import Message
 from plait.net.notify import Notifier
 from plait.retry import Retry
 from plait.store import keys
@@ -111,7 +112,7 @@ async def wait_while_cloned(config: Config, address: str) -> None:
             log.error("this machine is a clone, waiting", reason=text)
             notifier.ready(text)
         notifier.waiting(text)
-        problem = fault_kinds.CLONE.quoting(text).of("clone", f"of {config.host} at {address}")
+        problem = fault_kinds.CLONE.quoting(Message(*fault)).of("clone", f"of {config.host} at {address}")
         report = encode(ProblemReport(reporter="clone", problems=(problem,)))
         with suppress(StoreError):
             async with closed_after(open_store(config.store)) as store:

@@ -29,6 +29,7 @@ from plait.intent.errors import Taken
 from plait.model.addresses import HOST_MACS, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.host_uplink import DEVICE
+from plait.model.messages import Message
 from plait.model.view.records import Key
 from plait.net import links
 from plait.net.links import LinkUnusable
@@ -76,7 +77,7 @@ class HostNetworks(Part):
                 self._wake.clear()
                 problems = [*await self._leave_networks(), *await self._join_networks()]
                 if self._wanted or problems:
-                    self._site.engine.components.set(COMPONENT, "; ".join(problems) or "ok")
+                    self._site.engine.components.set(COMPONENT, Message.joined(problems) or "ok")
                 if not problems:
                     break
             await self._wake.wait()
@@ -92,12 +93,12 @@ class HostNetworks(Part):
         return []
 
     async def _join_networks(self) -> list[str]:
-        problems = []
+        problems: list[str] = []
         for key, network in self._wanted.items():
             try:
                 attached = await self._attach_host(key, network)
             except (*REFUSALS, OSError) as error:
-                problems.append(f"this host is not in {network}: {error}")
+                problems.append(Message.quoting(error, after=f"this host is not in {network}: "))
             else:
                 if self._ports.get(key) != attached.port.id:
                     self._ports[key] = attached.port.id

@@ -83,12 +83,12 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
         """Properties that `-o` requests. Raises Invalid."""
         asked = dict(self.options or {})
         if (mtu := asked.pop(_MTU, None)) is not None and asked.setdefault(options.MTU, mtu) != mtu:
-            raise Invalid(f"the options {_MTU} and {options.MTU} differ: give only one")
+            raise Invalid(f"the options {_MTU} and {options.MTU} differ", "give only one")
         if asked.pop(_PUBLISH, "yes") not in ("yes", "no"):
-            raise Invalid(f"option {_PUBLISH}={(self.options or {})[_PUBLISH]}: choose yes or no")
+            raise Invalid(f"option {_PUBLISH}={(self.options or {})[_PUBLISH]}", "choose yes or no")
         if (requested := options.read(asked)).has_docker_gateway:
             raise Invalid(
-                "option plait.gateway=docker is for Docker: leave it out, podman shows ports anyway"
+                "option plait.gateway=docker is for Docker", "leave it out, podman shows ports anyway"
             )
         return requested
 
@@ -150,21 +150,21 @@ class PodmanContainer(msgspec.Struct, frozen=True):
 def refuse_unfit(network: PodmanNetwork) -> None:
     """Raises Invalid for what `podman network create` takes and Plait can't do."""
     for name in filter(labels.is_ours, network.labels or {}):
-        raise Invalid(f"label {name!r} of a network does nothing: use '--opt {name}=...'")
+        raise Invalid(f"label {name!r} of a network does nothing", f"use '--opt {name}=...'")
     for subnet in network.subnets or ():
         if subnet.lease_range:
             raise Invalid(
-                "--ip-range is for hosts that don't know of each other: leave it out, or restrict "
-                "the addresses with 'plait subnet set --pool'"
+                "--ip-range is for hosts that don't know of each other",
+                "leave it out, or restrict the addresses with 'plait subnet set --pool'",
             )
     if network.routes:
-        raise Invalid("--route can't be followed: leave it out, and 'plait subnet set --route' adds it")
+        raise Invalid("--route can't be followed", "leave it out, and 'plait subnet set --route' adds it")
     if network.network_dns_servers:
-        raise Invalid("--dns can't be followed: leave it out, and 'plait subnet set --dns' names servers")
+        raise Invalid("--dns can't be followed", "leave it out, and 'plait subnet set --dns' names servers")
     if network.network_interface:
         raise Invalid(
-            f"--interface-name {network.network_interface} is for bridges, and Plait's networks have none: "
-            "leave it out"
+            f"--interface-name {network.network_interface} is for bridges, and Plait's networks have none",
+            "leave it out",
         )
 
 
@@ -191,7 +191,7 @@ def numbers_of(container: PodmanContainer) -> list[PortNumber]:
 
 def _parse_mapping(mapping: PortMapping) -> list[PortNumber]:
     if mapping.protocol not in ("tcp", "udp"):
-        raise Invalid(f"port {mapping.host_port} is of {mapping.protocol}: use tcp or udp")
+        raise Invalid(f"port {mapping.host_port} is of {mapping.protocol}", "use tcp or udp")
     protocol, listen = Protocol(mapping.protocol), listen_addresses([mapping.host_ip])
     return [
         PortNumber(
@@ -244,7 +244,9 @@ class Netavark(Part):
             case ("info",):
                 return {"version": plait.__version__, "api_version": API_VERSION}
             case _:
-                raise Invalid(f"{' '.join(call.arguments)!r} is not known: is this version of podman newer?")
+                raise Invalid(
+                    f"{' '.join(call.arguments)!r} is not known", "is this version of podman newer?"
+                )
 
     async def _create_network(self, asked: Document) -> Document:
         """The network as podman is to keep it, which stands for one of Plait's from now on."""
@@ -331,4 +333,6 @@ def _decode_input(text: str, kind: type[R]) -> R:
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.DecodeError as error:
-        raise Invalid(f"podman's request can't be read ({error}): is this version of podman newer?") from None
+        raise Invalid(
+            f"podman's request can't be read ({error})", "is this version of podman newer?"
+        ) from None

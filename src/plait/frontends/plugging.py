@@ -42,7 +42,7 @@ class PlugRequest(UnplugRequest, kw_only=True):
     def spec(self) -> AttachmentSpec:
         """Raises Invalid."""
         if self.tap == (self.namespace is not None):
-            raise Invalid(f"{self.name!r} is plugged in by either a namespace or a tap: name one of them")
+            raise Invalid(f"{self.name!r} is plugged in by either a namespace or a tap", "name one of them")
         port = PortSpec(
             name=self.name,
             network=self.network,

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from plait import former_names
+from plait.model.messages import PlaitError
 
 
 def counted(count: int, thing: str) -> str:
@@ -19,11 +20,11 @@ def some(thing: str, of: Sequence[str], *, shown: int = 3) -> str:
     return f"{counted(len(of), thing)} ({listed})"
 
 
-class IntentError(Exception):
+class IntentError(PlaitError):
     """The request conflicts with the present state; nothing was written."""
 
     def __init__(self, problem: str, way_out: str) -> None:
-        super().__init__(f"{problem}: {way_out}")
+        super().__init__(problem, way_out)
         self.problem = problem
         self.way_out = way_out
 

@@ -48,23 +48,23 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")
         if len(self.name) > 32:
-            raise Invalid(f"lab {self.name!r} has {len(self.name)} characters: use at most 32")
+            raise Invalid(f"lab {self.name!r} has {len(self.name)} characters", "use at most 32")
         if not 1 <= self.hosts <= MAX_HOSTS:
-            raise Invalid(f"{self.hosts} hosts are out of range: choose 1 to {MAX_HOSTS}")
+            raise Invalid(f"{self.hosts} hosts are out of range", f"choose 1 to {MAX_HOSTS}")
         if self.store not in STORES:
-            raise Invalid(f"store {self.store!r} is not one a lab can run: choose {' or '.join(STORES)}")
+            raise Invalid(f"store {self.store!r} is not one a lab can run", f"choose {' or '.join(STORES)}")
         if self.members not in ((1, 3, 5) if self.store == "etcd" else (1,)):
             raise Invalid(
-                f"a lab's {self.store} can't have {self.members} members: choose 1, or 3 or 5 of etcd"
+                f"a lab's {self.store} can't have {self.members} members", "choose 1, or 3 or 5 of etcd"
             )
         if self.provider and (self.outside or self.hidden or self.v6_underlay):
             raise Invalid(
-                "hosts of a provider have one NIC with IPv4: choose no uplinks, NAT or IPv6 underlay"
+                "hosts of a provider have one NIC with IPv4", "choose no uplinks, NAT or IPv6 underlay"
             )
         least = 1280 if self.v6_underlay else 576
         if not least <= self.underlay_mtu_bytes <= 65535:
             raise Invalid(
-                f"underlay MTU {self.underlay_mtu_bytes} is out of range: choose {least} to 65535 bytes"
+                f"underlay MTU {self.underlay_mtu_bytes} is out of range", f"choose {least} to 65535 bytes"
             )
 
     def namespace(self, of: str) -> str:

@@ -66,17 +66,17 @@ def check_choice(subnet: Subnet, address: IPAddress) -> str:
     written = str(address)
     if written == subnet.gateway:
         raise Invalid(
-            f"address {address} is the gateway of {subnet.prefix}: choose another, or change the gateway"
+            f"address {address} is the gateway of {subnet.prefix}", "choose another, or change the gateway"
         )
     if written == subnet.resolver:
         raise Invalid(
-            f"address {address} is the resolver of {subnet.prefix}: choose another, or change the resolver"
+            f"address {address} is the resolver of {subnet.prefix}", "choose another, or change the resolver"
         )
     if address.is_multicast or address.is_unspecified or address.is_loopback:
-        raise Invalid(f"address {address} is not a unicast address: choose the address of a single machine")
+        raise Invalid(f"address {address} is not a unicast address", "choose the address of a single machine")
     if int(address) not in usable(subnet):
         what = "subnet-router anycast" if address.version == 6 else "network or broadcast"
-        raise Invalid(f"address {address} is the {what} address of {subnet.prefix}: choose another")
+        raise Invalid(f"address {address} is the {what} address of {subnet.prefix}", "choose another")
     return written
 
 
@@ -107,7 +107,8 @@ def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
     if address != own:
         raise Invalid(
             f"address {address} is not the SLAAC address of {mac} in {subnet.prefix}, whose ipv6 mode is "
-            f"{subnet.ipv6_mode}: leave it out to get {own}, or set the mode to {Ipv6Mode.STATEFUL}"
+            f"{subnet.ipv6_mode}",
+            f"leave it out to get {own}, or set the mode to {Ipv6Mode.STATEFUL}",
         )
 
 

@@ -60,8 +60,8 @@ def _decode_newer(kind: type[E], data: bytes, why: Exception) -> E:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise Invalid(f"{kind.kind} is not a valid Plait record: {why}") from None
     if schema > SCHEMA:
-        way_out = f"this version of Plait knows up to {SCHEMA}: upgrade this host"
-        raise SchemaTooNew(f"{kind.kind} has schema {schema}, {way_out}")
+        problem = f"{kind.kind} has schema {schema}, this version of Plait knows up to {SCHEMA}"
+        raise SchemaTooNew(problem, "upgrade this host")
     known = {field.encode_name for field in msgspec.structs.fields(kind)} - {"extra"}
     unknown = tuple((name, bytes(raw).decode()) for name, raw in fields.items() if name not in known)
     if not unknown:

@@ -52,19 +52,19 @@ def collector(url: str, vni: int = 0) -> Collector:
     """Return the collector that a text names, for copies with that VNI. Raises Invalid."""
     found = _COLLECTOR.fullmatch(url)
     if found is None or found[1] not in tuple(Encapsulation):
-        raise Invalid(f"collector {url!r} can't be read: write {_FORMS}")
+        raise Invalid(f"collector {url!r} can't be read", f"write {_FORMS}")
     kind, ip = Encapsulation(found[1]), checks.ip(found[2] or found[3], "collector")
     port, session = found[4], found[5]
     if ip.is_multicast or ip.is_unspecified or ip.is_loopback or ip.is_link_local or ip.is_reserved:
         raise Invalid(
-            f"collector {ip} is not the address of another machine: choose one that the hosts can reach"
+            f"collector {ip} is not the address of another machine", "choose one that the hosts can reach"
         )
     if (port and kind is not Encapsulation.VXLAN) or (session and kind is not Encapsulation.ERSPAN):
-        raise Invalid(f"collector {url!r} has a number that {kind} does not take: write {_FORMS}")
+        raise Invalid(f"collector {url!r} has a number that {kind} does not take", f"write {_FORMS}")
     if port and not 1 <= int(port) <= MAX_UDP_PORT:
-        raise Invalid(f"UDP port {port} is out of range: choose 1 to {MAX_UDP_PORT}")
+        raise Invalid(f"UDP port {port} is out of range", f"choose 1 to {MAX_UDP_PORT}")
     if session and int(session) > MAX_SESSION:
-        raise Invalid(f"ERSPAN session {session} is out of range: choose 0 to {MAX_SESSION}")
+        raise Invalid(f"ERSPAN session {session} is out of range", f"choose 0 to {MAX_SESSION}")
     if kind is Encapsulation.ERSPAN:
         return Collector(kind, str(ip), key=int(session or 1))
     usual = Transport.VXLAN.standard_port if kind is Encapsulation.VXLAN else 0

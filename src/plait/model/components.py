@@ -14,12 +14,13 @@ def _foreign(name: str, remedy: str, *explained_by: str) -> FaultKind:
     )
 
 
-def _own(code: str, text: str, *explained_by: str) -> FaultKind:
-    """Declare a component whose state is one of Plait's messages."""
-    return FaultKind(code, text, _LOG, explained_by=explained_by)
+def _own(code: str, text: str, *explained_by: str, remedy: str = _LOG) -> FaultKind:
+    """Declare a component whose state is one of Plait's messages, which may have a more exact remedy."""
+    return FaultKind(code, text, remedy, explained_by=explained_by)
 
 
-_FOREIGN = (
+KERNEL_DATAPATH = _own("kernel-datapath", "the switch can't use the kernel's datapath")
+KINDS = (
     _foreign("store", _STORE),
     _foreign("view", "fix the store or the switch, for which the agent waits", "store", "switch-database"),
     _foreign("disk", "free disk space for state_dir"),
@@ -35,26 +36,34 @@ _FOREIGN = (
     _foreign("host services", _LOG),
     _foreign("names", _LOG, "host-services"),
     _foreign("migration", _LOG),
-)
-KINDS = (
-    *_FOREIGN,
-    _own("addresses-outside", "the host lacks its SNAT address, or another machine has it"),
-    _own("container-names", "containers don't ask the host's resolver"),
-    _own("containers", "a container's label is not in force, or the container is closed", "store"),
+    _own(
+        "addresses-outside",
+        "the host lacks its SNAT address, or another machine has it",
+        remedy="correct the subnet's pool",
+    ),
+    _own("container-names", "containers don't ask the host's resolver", remedy="change their DNS options"),
+    _own(
+        "containers",
+        "a container's label is not in force, or the container is closed",
+        "store",
+        remedy="correct its labels or networks, and create it again",
+    ),
     _own("direct", "the transport direct does not work"),
     _own("docker", "a controller can't reach the host's Docker"),
     _own("encryption", "hosts differ in their encryption"),
     _own("host-name", "another agent has this host's name"),
     _own("host-uplink", "the host uplink is not as desired"),
-    _own("kernel-datapath", "the switch can't use the kernel's datapath"),
+    KERNEL_DATAPATH,
     _own("mesh", "the WireGuard mesh is not as desired"),
     _own("mesh-key", "the mesh's key can't be rotated"),
     _own("mesh-route", "the switch has no route into the mesh", "mesh"),
-    _own("metadata", "Nova gives guests no metadata"),
+    _own(
+        "metadata", "Nova gives guests no metadata", remedy="check Nova's metadata API and its shared secret"
+    ),
     _own("metrics", "the port of the metrics can't be opened"),
     _own("mtu", "an MTU is too small"),
     _own("networks-of-the-host", "the host can't join a network of option host_networks"),
-    _own("podman", "podman's containers can't be read"),
+    _own("podman", "podman's containers can't be read", remedy="correct option podman_storage"),
     _own("proxy", "Caddy does not run, or the proxy lacks a port", "host-uplink"),
     _own("tunnels", "a tunnel port can't be created"),
     _own("uplinks", "an uplink of option bridge_mappings is unusable"),
@@ -62,9 +71,8 @@ KINDS = (
 _BY_CODE = {kind.code: kind for kind in KINDS}
 
 
-def fault_of(component: str, state: str) -> Fault:
+def fault_of(component: str, state: str, remedy: str | None = None) -> Fault:
     """Return the fault of a component that is not "ok". A newer agent may have an unknown component."""
     code = component.replace(" ", "-")
     kind = _BY_CODE.get(code) or _own(code, component)
-    remedy = kind.remedy if kind in _FOREIGN else kind.quoting(state).remedy
-    return Fault(kind, f"{component}: {state}", remedy)
+    return Fault(kind, f"{component}: {state}", remedy or kind.remedy)

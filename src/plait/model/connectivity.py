@@ -120,7 +120,7 @@ class Request(Entity, frozen=True, kw_only=True, gc=False):
         if not is_id(self.id):
             raise Invalid(f"id {self.id[:40]!r} is not 12 hex digits")
         if len(self.hosts) > MAX_HOSTS:
-            raise Invalid(f"{len(self.hosts)} hosts are too many for one test: name at most {MAX_HOSTS}")
+            raise Invalid(f"{len(self.hosts)} hosts are too many for one test", f"name at most {MAX_HOSTS}")
         for host in self.hosts:
             checks.name(host, "host")
         if len(set(self.ready)) != len(self.ready) or not set(self.ready) <= set(self.hosts):

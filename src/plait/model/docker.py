@@ -81,4 +81,4 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.network, "network id")
         checks.name(self.project, "project")
         if not _ID.match(self.id):
-            raise Invalid(f"{self.id!r} is not the id of a Docker network: it has 64 hex digits")
+            raise Invalid(f"{self.id!r} is not the id of a Docker network", "it has 64 hex digits")

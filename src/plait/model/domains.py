@@ -50,14 +50,14 @@ def domain(text: str) -> str:
     written = text.strip()
     canonical = (written.lower() if written.isascii() else punycode(written)).removesuffix(".")
     if not _is_domain(canonical):
-        raise Invalid(f"domain {text[:300]!r} is not a DNS name: {_remedy(canonical)}")
+        raise Invalid(f"domain {text[:300]!r} is not a DNS name", _remedy(canonical))
     return canonical
 
 
 def check_canonical(text: str) -> None:
     """Raise Invalid unless a domain has the form that records have."""
     if domain(text) != text:
-        raise Invalid(f"domain {text!r} is not in canonical form: write {domain(text)}")
+        raise Invalid(f"domain {text!r} is not in canonical form", f"write {domain(text)}")
 
 
 def covering(name: str) -> Iterator[str]:

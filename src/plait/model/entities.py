@@ -171,24 +171,26 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
         if self.physical is not None:
             checks.name(self.physical, "physical network")
             if self.is_internal:
-                raise Invalid("an external network can't be internal: choose one of the two")
+                raise Invalid("an external network can't be internal", "choose one of the two")
             if self.is_direct:
-                raise Invalid(f"a network on {self.physical!r} has no tunnels: leave out transport direct")
+                raise Invalid(f"a network on {self.physical!r} has no tunnels", "leave out transport direct")
             if self.reach is ReachMode.ASK:
-                raise Invalid("endpoints of a physical network are found by ARP and ND: leave out reach ask")
+                raise Invalid(
+                    "endpoints of a physical network are found by ARP and ND", "leave out reach ask"
+                )
         if self.is_direct and self.reach is ReachMode.ASK:
             raise Invalid(
-                "transport direct requires that hosts know all senders: choose reach all, or another "
-                "transport"
+                "transport direct requires that hosts know all senders",
+                "choose reach all, or another transport",
             )
         if self.vlan is not None:
             if self.physical is None:
-                raise Invalid(f"VLAN {self.vlan} is on no physical network: name one (--physical)")
+                raise Invalid(f"VLAN {self.vlan} is on no physical network", "name one (--physical)")
             check_vlan(self.vlan)
         if self.vrf is not None:
             checks.name(self.vrf, "VRF")
             if self.physical is None:
-                raise Invalid(f"VRF {self.vrf!r} is for physical networks: join this one by a router")
+                raise Invalid(f"VRF {self.vrf!r} is for physical networks", "join this one by a router")
         if self.other_segments:
             self._check_segments()
         checks.in_range(self.vni, 1, MAX_VNI, "VNI", ", or leave it out")
@@ -227,11 +229,11 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     def _check_segments(self) -> None:
         if self.physical is None:
             segment = self.other_segments[0]
-            raise Invalid(f"an overlay network can't be on segment {segment}, too: make a network for each")
+            raise Invalid(f"an overlay network can't be on segment {segment}, too", "make a network for each")
         places = [place_of(each)[0] for each in self.segments]
         twice = next((each for each in places if places.count(each) > 1), None)
         if twice is not None:
-            raise Invalid(f"a host uses one segment of a network, and {twice!r} has two of them: name one")
+            raise Invalid(f"a host uses one segment of a network, and {twice!r} has two of them", "name one")
 
 
 class Ipv6Mode(StrEnum):
@@ -263,16 +265,16 @@ class DhcpOption(msgspec.Struct, frozen=True, gc=False):
         last = 254 if self.version == 4 else 65535
         if self.version not in (4, 6) or not 1 <= self.code <= last:
             raise Invalid(
-                f"DHCP option {self.code} of version {self.version} does not exist: choose 1 to {last}"
+                f"DHCP option {self.code} of version {self.version} does not exist", f"choose 1 to {last}"
             )
         try:
             size = len(bytes.fromhex(self.data))
         except ValueError:
             raise Invalid(
-                f"DHCP option {self.code}: {self.data!r} is not hex: write it like 0a000001"
+                f"DHCP option {self.code}: {self.data!r} is not hex", "write it like 0a000001"
             ) from None
         if size > 255:
-            raise Invalid(f"DHCP option {self.code} has {size} bytes: at most 255")
+            raise Invalid(f"DHCP option {self.code} has {size} bytes", "at most 255")
 
 
 class HostRoute(msgspec.Struct, frozen=True, gc=False):
@@ -328,22 +330,22 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
         prefix = checks.prefix(self.prefix)
         if prefix.network_address.is_multicast or prefix.is_loopback:
             way_out = "choose unicast addresses, such as 10.0.0.0/24 or fd00::/64"
-            raise Invalid(f"prefix {self.prefix} can't be a subnet: {way_out}")
+            raise Invalid(f"prefix {self.prefix} can't be a subnet", way_out)
         if self.gateway is not None:
             checks.next_hop(self.gateway, prefix, "gateway")
         if self.resolver is not None and checks.ip(self.resolver, "resolver") not in prefix:
             way_out = "choose one inside, or leave it out to answer DNS queries at the gateway"
-            raise Invalid(f"resolver {self.resolver} lies outside {self.prefix}: {way_out}")
+            raise Invalid(f"resolver {self.resolver} lies outside {self.prefix}", way_out)
         if self.has_gateway_port and self.gateway in (None, self.resolver):
             fault = "has no gateway" if self.gateway is None else f"has its resolver at {self.gateway}"
-            raise Invalid(f"subnet {self.prefix} {fault}, so no port can be its gateway: change one of them")
+            raise Invalid(
+                f"subnet {self.prefix} {fault}, so no port can be its gateway", "change one of them"
+            )
         if self.version == 6 and self.ipv6_mode.is_autonomous and prefix.prefixlen != 64:
             way_out = f"choose a /64, or ipv6 mode {Ipv6Mode.STATEFUL}"
-            raise Invalid(
-                f"prefix {self.prefix} is not a /64, which SLAAC needs (RFC 4862, 5.5.3): {way_out}"
-            )
+            raise Invalid(f"prefix {self.prefix} is not a /64, which SLAAC needs (RFC 4862, 5.5.3)", way_out)
         if not MIN_LEASE_S <= self.lease_s <= MAX_LEASE_S:
-            raise Invalid(f"lease {self.lease_s} s is out of range: choose {MIN_LEASE_S} to {MAX_LEASE_S}")
+            raise Invalid(f"lease {self.lease_s} s is out of range", f"choose {MIN_LEASE_S} to {MAX_LEASE_S}")
         if self.pool is not None:
             checks.pool(*self.pool, within=prefix)
         if self.physical is not None:
@@ -514,14 +516,14 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         if self.device is not None:
             checks.device(self.device)
         if (self.parent is None) != (self.vlan is None):
-            raise Invalid("a subport needs a parent and a VLAN tag: name both, or neither")
+            raise Invalid("a subport needs a parent and a VLAN tag", "name both, or neither")
         checks.in_range(self.vlan, 1, MAX_VLAN, "VLAN tag")
         if self.is_bare_metal and (
             self.device or self.parent or self.has_unknown_addresses or self.multicast
         ):
             raise Invalid(
-                f"bare-metal port {self.name!r} is on the physical network itself: "
-                "leave out its device, parent, multicast groups and unknown addresses"
+                f"bare-metal port {self.name!r} is on the physical network itself",
+                "leave out its device, parent, multicast groups and unknown addresses",
             )
 
     @property
@@ -802,7 +804,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
 
     `contacts`: the connections to hosts that it had traffic for, if this host encrypts. `problems`: all
     others that the agent has found; they don't keep it from being `ready`. `details`: the faults that
-    have a subject among the components' states.
+    have a subject among the components' states. `remedies`: by component, the one that ends its state.
     """
 
     kind: ClassVar[str] = "health"
@@ -813,6 +815,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     barriers: Barriers = ()
     problems: tuple[Problem, ...] = ()
     details: tuple[Problem, ...] = ()
+    remedies: tuple[tuple[str, str], ...] = ()
 
     @property
     def ready(self) -> bool:

@@ -154,11 +154,12 @@ class FloatingAddress(ProjectObject, frozen=True, kw_only=True, gc=False):
             raise Invalid(f"floating IP {self.address} needs a port, its network and one of its addresses")
         if self.port is not None and self.router is not None:
             raise Invalid(
-                f"floating IP {self.address} maps either to one port or to published ports: choose one"
+                f"floating IP {self.address} maps either to one port or to published ports", "choose one"
             )
         if self.inside is not None and checks.ip(self.inside).version != version:
             raise Invalid(
-                f"{self.inside} and {self.address} have different IP versions: choose IPv{version} for both"
+                f"{self.inside} and {self.address} have different IP versions",
+                f"choose IPv{version} for both",
             )
 
 
@@ -201,13 +202,13 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.name(self.id, "published port id")
         checks.name(self.name, "published port")
         if self.protocol not in (Protocol.TCP, Protocol.UDP):
-            raise Invalid(f"{self.protocol} can't be published: choose tcp or udp")
+            raise Invalid(f"{self.protocol} can't be published", "choose tcp or udp")
         for number in (self.number, self.public_number, self.target_port):
             checks.in_range(number, 1, 65535, "port")
         if (self.port is None) == (self.service is None):
             raise Invalid(f"published port {self.number} must forward to either a port or a service")
         if self.floating is not None and self.host is not None:
-            raise Invalid("a port of a floating IP can't be tied to a host: leave out the host")
+            raise Invalid("a port of a floating IP can't be tied to a host", "leave out the host")
         for address in self.inside:
             checks.address(address)
         for address in self.listen:

@@ -11,7 +11,7 @@ HOST_FAILURES = ("host-unreachable", "host-dead", "agent-down")
 # -- the cluster
 
 STORE = FaultKind(
-    "store-degraded", "the store reports a problem, such as a lost member", "run 'plait doctor'"
+    "store-degraded", "the store reports a problem, such as a lost member", "see docs/how-to/etcd.md"
 )
 NO_HOST = FaultKind("no-host", "no host is known", "start an agent, or 'plait lab up' to try things out")
 UNREADABLE_ADMISSION = FaultKind(
@@ -85,7 +85,6 @@ AGENT_SILENT = FaultKind(
 
 # -- a host, as its agent reports it
 
-SELF_CHECK = FaultKind("self-check", "{finding_of_the_doctor}", "{remedy}")
 REFUSED_RECORD = FaultKind(
     "record-refused",
     "the record of {name} is refused ({reason})",

@@ -4,12 +4,10 @@ A `FaultKind` is declared once: in `fault_kinds.py`, or in its feature. Calling 
 `Fault.of` the `Problem` of one object. Status, doctor, API, metrics and the reference page follow from these.
 """
 
-import re
 from dataclasses import KW_ONLY, dataclass
 
 from plait.model.entities import Problem
-
-_COLON_OR_QUOTE = re.compile(r"""(?<!\w)'(?:\\.|[^'\\])*'(?!\w)|"[^"]*"|`[^`]*`|\([^()]*\)|\{[^{}]*\}|: """)
+from plait.model.messages import Message, remedy_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +21,10 @@ class Fault:
 
     def __str__(self) -> str:
         return self.text
+
+    @property
+    def problem(self) -> str:
+        return Message.ending_in(self.text, self.remedy).problem
 
     def of(self, kind: str, name: str, project: str | None = None, *, peer: str = "") -> Problem:
         """Return the fault as the problem of an object."""
@@ -65,16 +67,6 @@ class FaultKind:
             self, self.layout.format(text=text, remedy=remedy), remedy, self.subject.format(**values)
         )
 
-    def quoting(self, message: object) -> Fault:
+    def quoting(self, message: object, *, after: str = "") -> Fault:
         """Return a fault whose sentence is an error's message. The kind's `text` only describes those."""
-        return Fault(self, str(message), split_message(str(message))[1] or self.remedy)
-
-
-def split_message(message: str, *, start: int = 0) -> tuple[str, str | None]:
-    """Return the problem and the remedy of an error's message, or of an older agent's report.
-
-    The last colon outside quotes and brackets separates the two. The text before `start` only names a place.
-    The two halves are only for display: decide by a code.
-    """
-    colons = [each for each in _COLON_OR_QUOTE.finditer(message, start) if each[0] == ": "]
-    return (message[: colons[-1].start()], message[colons[-1].end() :]) if colons else (message, None)
+        return Fault(self, f"{after}{message}", remedy_of(message) or self.remedy)

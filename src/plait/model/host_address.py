@@ -28,7 +28,7 @@ def refuse_reserved(prefix: str, what: str) -> None:
     """Raise Invalid if a prefix or an address covers one of the `RESERVED` addresses."""
     for address, user in RESERVED.items():
         if span(prefix).covers(span(address)):
-            raise Invalid(f"{what} {prefix} takes {address}, the address of {user}: choose another {what}")
+            raise Invalid(f"{what} {prefix} takes {address}, the address of {user}", f"choose another {what}")
 
 
 def link_local(*, version: int) -> str:

@@ -99,9 +99,11 @@ def _address(text: str) -> str:
     try:
         address = ip_address(text.strip().removeprefix("[").removesuffix("]"))
     except ValueError:
-        raise Invalid(f"{text!r} is not an address to listen on: write it like 127.0.0.1 or ::1") from None
+        raise Invalid(f"{text!r} is not an address to listen on", "write it like 127.0.0.1 or ::1") from None
     if address.is_multicast or "%" in text or (address.version == 6 and address.is_link_local):
-        raise Invalid(f"no port can be published at {text}: choose a global or loopback address of the host")
+        raise Invalid(
+            f"no port can be published at {text}", "choose a global or loopback address of the host"
+        )
     return str(getattr(address, "ipv4_mapped", None) or address)
 
 

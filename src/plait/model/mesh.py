@@ -72,11 +72,11 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         checks.name(self.name, "host")
         if checks.ip(self.address, "mesh address").version != 4:
-            raise Invalid(f"mesh address {self.address} is not IPv4: write it like 100.64.0.1")
+            raise Invalid(f"mesh address {self.address} is not IPv4", "write it like 100.64.0.1")
         for key in (self.public_key, *filter(None, (self.detour_key, self.first_key))):
             public_key(key)
         if not 0 <= self.key_made_at < 1 << 36:
-            raise Invalid(f"time of the key {self.key_made_at} is out of range: write seconds since 1970")
+            raise Invalid(f"time of the key {self.key_made_at} is out of range", "write seconds since 1970")
         for each in (*self.endpoints, *((self.seen_at,) if self.seen_at else ())):
             endpoint(each)
 
@@ -117,7 +117,7 @@ def public_key(value: str) -> str:
     except ValueError:
         size = 0
     if size != KEY_BYTES:
-        raise Invalid(f"public key {value!r} is not {KEY_BYTES} bytes in base64: `wg pubkey` prints one")
+        raise Invalid(f"public key {value!r} is not {KEY_BYTES} bytes in base64", "`wg pubkey` prints one")
     return value
 
 
@@ -127,11 +127,11 @@ def endpoint(value: str) -> tuple[str, int]:
     address = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     if not port.isdecimal() or not 1 <= int(port) <= MAX_UDP_PORT or (":" in address) != (address != host):
         raise Invalid(
-            f"endpoint {value!r} is not valid: write it like 192.0.2.11:51820 or [2001:db8::1]:51820"
+            f"endpoint {value!r} is not valid", "write it like 192.0.2.11:51820 or [2001:db8::1]:51820"
         )
     found = checks.ip(address, "endpoint")
     if found.is_unspecified or found.is_multicast:
-        raise Invalid(f"endpoint {value!r} is not the address of a host: write it like 192.0.2.11:51820")
+        raise Invalid(f"endpoint {value!r} is not the address of a host", "write it like 192.0.2.11:51820")
     return str(found), int(port)
 
 
@@ -139,7 +139,7 @@ def host_address(value: str, what: str = "address") -> str:
     """Return an address that another host can send to, in canonical form. Raises Invalid."""
     found = checks.ip(value, what)
     if found.is_unspecified or found.is_multicast or (found.version == 6 and found.is_link_local):
-        raise Invalid(f"{what} {value!r} is not the address of a host: write it like 192.0.2.11")
+        raise Invalid(f"{what} {value!r} is not the address of a host", "write it like 192.0.2.11")
     return str(found)
 
 

@@ -116,8 +116,8 @@ class Selector(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     def __post_init__(self) -> None:
         if len(self) > MAX_SELECTED:
             raise Invalid(
-                f"{len(self)} sources or destinations are too many: name up to {MAX_SELECTED}, or a "
-                "security group"
+                f"{len(self)} sources or destinations are too many",
+                f"name up to {MAX_SELECTED}, or a security group",
             )
         for prefix in self.prefixes:
             checks.canonical_prefix(prefix)
@@ -151,9 +151,9 @@ class Filter(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=
         first, last = self.ports
         if not 1 <= first <= last <= 0xFFFF:
             written = f"port {first}" if first == last else f"range {first}-{last}"
-            raise Invalid(f"{written} does not exist: choose from 1 to 65535, the lower number first")
+            raise Invalid(f"{written} does not exist", "choose from 1 to 65535, the lower number first")
         if protocol is not Protocol.ANY and not protocol.has_ports:
-            raise Invalid(f"{protocol} has no ports: leave out --port, or choose tcp, udp or sctp")
+            raise Invalid(f"{protocol} has no ports", "leave out --port, or choose tcp, udp or sctp")
 
 
 class LiveProbe(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -176,9 +176,11 @@ class LiveProbe(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         if checks.ip(self.source).version != checks.ip(self.destination).version:
             raise Invalid(f"{self.source} and {self.destination} have different IP versions")
         if self.protocol not in (Protocol.ICMP, Protocol.TCP, Protocol.UDP):
-            raise Invalid(f"a live trace can't send {self.protocol}: choose --icmp, --tcp or --udp")
+            raise Invalid(f"a live trace can't send {self.protocol}", "choose --icmp, --tcp or --udp")
         if not 0 <= self.size_bytes <= MAX_PROBE_BYTES:
-            raise Invalid(f"a live trace can't send {self.size_bytes} bytes: choose up to {MAX_PROBE_BYTES}")
+            raise Invalid(
+                f"a live trace can't send {self.size_bytes} bytes", f"choose up to {MAX_PROBE_BYTES}"
+            )
         if not (0 <= self.number <= 0xFFFF and 0 <= self.token <= 0xFFFFFFFF):
             raise Invalid(f"port {self.number} or token {self.token} is out of range")
 
@@ -218,7 +220,7 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         checks.name(self.id, "observation id")
         if not 0 <= self.number < MAX_OBSERVATIONS:
-            raise Invalid(f"observation {self.number} is out of range: choose 0 to {MAX_OBSERVATIONS - 1}")
+            raise Invalid(f"observation {self.number} is out of range", f"choose 0 to {MAX_OBSERVATIONS - 1}")
         if self.interval_s < MIN_INTERVAL_S or not 0 <= self.samples <= MAX_SAMPLES:
             raise Invalid(f"{self.samples} samples in {self.interval_s} s are more than a host reports")
 

@@ -223,7 +223,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.group, "group id")
         checks.in_range(self.priority, 0, MAX_PRIORITY, "priority")
         if self.family not in (None, 4, 6):
-            raise Invalid(f"family {self.family} does not exist: choose 4 or 6, or leave it out for both")
+            raise Invalid(f"family {self.family} does not exist", "choose 4 or 6, or leave it out for both")
         self._check_protocol()
         self._check_ports()
         self._check_icmp()
@@ -276,11 +276,11 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         if self.ip_protocol is None:
             return
         if not 0 <= self.ip_protocol <= 255 or self.protocol is not Protocol.ANY:
-            raise Invalid(f"IP protocol {self.ip_protocol} is out of range: choose one protocol, 0 to 255")
+            raise Invalid(f"IP protocol {self.ip_protocol} is out of range", "choose one protocol, 0 to 255")
         if self.ip_protocol in _EXTENSION_HEADERS and self.families != (4,):
             raise Invalid(
-                f"protocol {self.exact_protocol} is an extension header in IPv6, which switches skip: "
-                "choose family 4, or the protocol behind it"
+                f"protocol {self.exact_protocol} is an extension header in IPv6, which switches skip",
+                "choose family 4, or the protocol behind it",
             )
 
     def _check_ports(self) -> None:
@@ -289,39 +289,42 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
         first, last = self.ports
         if not self.protocol.has_ports:
             way_out = "leave them out, or choose tcp, udp or sctp"
-            raise Invalid(f"protocol {self.exact_protocol} has no ports: {way_out}")
+            raise Invalid(f"protocol {self.exact_protocol} has no ports", way_out)
         if not 0 <= first <= last <= 65535:
-            raise Invalid(f"ports {first}-{last} are not a range: choose FIRST-LAST within 0-65535")
+            raise Invalid(f"ports {first}-{last} are not a range", "choose FIRST-LAST within 0-65535")
 
     def _check_icmp(self) -> None:
         if self.icmp_type is None and self.icmp_code is None and self.icmpv6_type is None:
             return
         if self.protocol is not Protocol.ICMP:
-            raise Invalid(f"protocol {self.exact_protocol} has no ICMP types: leave them out, or choose icmp")
+            raise Invalid(
+                f"protocol {self.exact_protocol} has no ICMP types", "leave them out, or choose icmp"
+            )
         if self.icmp_type is None:
-            raise Invalid(f"ICMP code {self.icmp_code} needs a type: choose one, or leave the code out")
+            raise Invalid(f"ICMP code {self.icmp_code} needs a type", "choose one, or leave the code out")
         for what, value in (("type", self.icmp_type), ("type", self.icmpv6_type), ("code", self.icmp_code)):
             checks.in_range(value, 0, 255, f"ICMP {what}")
         if self.icmpv6_type is not None:
             if self.family != 4 or self.cidr is not None:
-                raise Invalid("types of both ICMPs are for both families: leave the CIDR out")
+                raise Invalid("types of both ICMPs are for both families", "leave the CIDR out")
             if self.icmp_code:
                 raise Invalid(
-                    f"ICMP code {self.icmp_code} differs between IPv4 and IPv6: choose family 4 or 6"
+                    f"ICMP code {self.icmp_code} differs between IPv4 and IPv6", "choose family 4 or 6"
                 )
         elif len(self.families) != 1:
-            raise Invalid("ICMP types differ between IPv4 and IPv6: choose family 4 or 6")
+            raise Invalid("ICMP types differ between IPv4 and IPv6", "choose family 4 or 6")
 
     def _check_remote(self) -> None:
         if sum(each is not None for each in (self.cidr, self.remote_group, self.address_group)) > 1:
             raise Invalid(
-                "a rule has only one remote side: choose a CIDR, a security group or an address group"
+                "a rule has only one remote side", "choose a CIDR, a security group or an address group"
             )
         if self.cidr is not None:
             version = checks.prefix(self.cidr).version
             if self.family not in (None, version):
                 raise Invalid(
-                    f"{self.cidr} is not of family {self.family}: leave the family out, or choose {version}"
+                    f"{self.cidr} is not of family {self.family}",
+                    f"leave the family out, or choose {version}",
                 )
         for group in (self.remote_group, self.address_group):
             if group is not None:
@@ -334,13 +337,13 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
 
         check_canonical(self.domain)
         if self.remote_set is not None:
-            raise Invalid(f"a rule has only one remote side: give domain {self.domain} a rule of its own")
+            raise Invalid("a rule has only one remote side", f"give domain {self.domain} a rule of its own")
         if self.direction is not Direction.EGRESS:
-            raise Invalid(f"domain {self.domain} can only be a destination: make it an egress rule")
+            raise Invalid(f"domain {self.domain} can only be a destination", "make it an egress rule")
         if self.action is not Action.ALLOW:
             raise Invalid(
-                f"domain {self.domain} can't be denied, because a client may know its addresses: "
-                "deny egress by default, and allow the other domains"
+                f"domain {self.domain} can't be denied, because a client may know its addresses",
+                "deny egress by default, and allow the other domains",
             )
 
 

@@ -54,9 +54,9 @@ class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
         checks.device(self.bridge)
         if self.underlay_mtu_bytes not in _UNDERLAY_MTUS:
             way_out = f"choose {_UNDERLAY_MTUS[0]} to {_UNDERLAY_MTUS[-1]} bytes"
-            raise Invalid(f"underlay MTU {self.underlay_mtu_bytes} is out of range: {way_out}")
+            raise Invalid(f"underlay MTU {self.underlay_mtu_bytes} is out of range", way_out)
         if self.datapath not in DATAPATHS:
-            raise Invalid(f"datapath {self.datapath!r} is unknown: choose {' or '.join(DATAPATHS)}")
+            raise Invalid(f"datapath {self.datapath!r} is unknown", f"choose {' or '.join(DATAPATHS)}")
 
     @property
     def lacks(self) -> tuple[str, ...]:
@@ -88,7 +88,7 @@ class Controller(Entity, frozen=True, kw_only=True, gc=False):
         for port in (self.openflow_port, self.ovsdb_port):
             checks.in_range(port, 1, MAX_UDP_PORT, "port")
         if self.openflow_port == self.ovsdb_port:
-            raise Invalid(f"OpenFlow and OVSDB both have port {self.ovsdb_port}: change one of them")
+            raise Invalid(f"OpenFlow and OVSDB both have port {self.ovsdb_port}", "change one of them")
 
     @property
     def openflow_target(self) -> str:

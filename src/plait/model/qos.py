@@ -45,9 +45,9 @@ class Qos(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         ):
             for number in (rate, burst):
                 if number is not None and not 1 <= number <= MAX_KBIT_S:
-                    raise Invalid(f"{what} of {number} kbit is out of range: choose 1 to {MAX_KBIT_S}")
+                    raise Invalid(f"{what} of {number} kbit is out of range", f"choose 1 to {MAX_KBIT_S}")
             if burst is not None and rate is None:
-                raise Invalid(f"{what} burst of {burst} kbit has no rate: give one too")
+                raise Invalid(f"{what} burst of {burst} kbit has no rate", "give one too")
         checks.in_range(self.dscp, 0, MAX_DSCP, "DSCP")
 
     def limit(self, way: TrafficDirection) -> Limit | None:

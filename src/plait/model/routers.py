@@ -36,20 +36,20 @@ class StaticRoute(msgspec.Struct, frozen=True, gc=False):
     def __post_init__(self) -> None:
         prefix = checks.prefix(self.destination)
         if prefix.is_multicast or (prefix.is_link_local and prefix.prefixlen > 0):
-            raise Invalid(f"route {self.destination}: choose a prefix of addresses that can be routed")
+            raise Invalid(f"route {self.destination}", "choose a prefix of addresses that can be routed")
         if (self.router is None) == (not self.next_hops):
             raise Invalid(f"route {self.destination} needs either next hops or a next router")
         if len(self.next_hops) > MAX_NEXT_HOPS:
             raise Invalid(
-                f"route {self.destination} has {len(self.next_hops)} next hops: at most {MAX_NEXT_HOPS}"
+                f"route {self.destination} has {len(self.next_hops)} next hops", f"at most {MAX_NEXT_HOPS}"
             )
         if len(set(self.next_hops)) != len(self.next_hops):
-            raise Invalid(f"route {self.destination} names a next hop twice: name each once")
+            raise Invalid(f"route {self.destination} names a next hop twice", "name each once")
         for hop in self.next_hops:
             if checks.ip(hop, "next hop").version != prefix.version:
                 raise Invalid(
-                    f"next hop {hop} and route {self.destination} have different IP versions: choose an "
-                    f"IPv{prefix.version} address"
+                    f"next hop {hop} and route {self.destination} have different IP versions",
+                    f"choose an IPv{prefix.version} address",
                 )
 
 
@@ -83,7 +83,7 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
         destinations = [route.destination for route in self.routes]
         if len(set(destinations)) != len(destinations):
             double = next(each for each in destinations if destinations.count(each) > 1)
-            raise Invalid(f"router {self.name} has two routes for {double}: give one route all next hops")
+            raise Invalid(f"router {self.name} has two routes for {double}", "give one route all next hops")
 
     @property
     def needs_schema(self) -> int:
@@ -156,7 +156,7 @@ class Peering(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.router, "router id")
         checks.name(self.peer, "router id")
         if self.router == self.peer:
-            raise Invalid(f"router {self.router} can't be joined to itself: name another router")
+            raise Invalid(f"router {self.router} can't be joined to itself", "name another router")
 
     @property
     def id(self) -> str:

@@ -39,7 +39,7 @@ def place_of(segment: str) -> tuple[str, int | None]:
     if not slash:
         return physical, None
     if not (vlan.isascii() and vlan.isdecimal()):
-        raise Invalid(f"segment {segment!r} can't be read: write it like office/100, or office if untagged")
+        raise Invalid(f"segment {segment!r} can't be read", "write it like office/100, or office if untagged")
     check_vlan(int(vlan))
     return physical, int(vlan)
 
@@ -65,12 +65,13 @@ class DirectRange(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         if 1 < prefix.num_addresses < LEAST_ADDRESSES:
             longest = prefix.max_prefixlen - 3
             raise Invalid(
-                f"range {self.prefix} is too small for endpoints: choose a /{longest} or more, or one address"
+                f"range {self.prefix} is too small for endpoints",
+                f"choose a /{longest} or more, or one address",
             )
         if self.gateway and checks.next_hop(self.gateway, prefix, "gateway") in prefix:
-            raise Invalid(f"gateway {self.gateway} lies in range {self.prefix}: choose a range without it")
+            raise Invalid(f"gateway {self.gateway} lies in range {self.prefix}", "choose a range without it")
         if self.nat and not (self.is_single and self.gateway):
-            raise Invalid(f"range {self.prefix} can't be behind a NAT: choose one address, and a gateway")
+            raise Invalid(f"range {self.prefix} can't be behind a NAT", "choose one address, and a gateway")
         if self.nat:
             checks.next_hop(self.nat, prefix, "NAT")
 
@@ -139,7 +140,7 @@ class DirectLink(msgspec.Struct, frozen=True, gc=False):
         checks.canonical_mac(self.mac)
         if len({each.version for each in self.ranges}) != len(self.ranges):
             named = " and ".join(each.prefix for each in self.ranges)
-            raise Invalid(f"two of the ranges {named} have the same IP version: leave one out")
+            raise Invalid(f"two of the ranges {named} have the same IP version", "leave one out")
 
     def range(self, version: int) -> DirectRange | None:
         """Return the range of a family (4, 6)."""

@@ -62,14 +62,14 @@ class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     def __post_init__(self) -> None:
         if self.interval_ms < MIN_INTERVAL_MS or not 1 <= self.timeout_ms <= self.interval_ms:
             raise Invalid(
-                f"health check every {self.interval_ms} ms with a timeout of {self.timeout_ms} ms: "
-                f"choose at least {MIN_INTERVAL_MS} ms, and a timeout that is not longer"
+                f"health check every {self.interval_ms} ms with a timeout of {self.timeout_ms} ms",
+                f"choose at least {MIN_INTERVAL_MS} ms, and a timeout that is not longer",
             )
         checks.in_range(self.port, 1, 65535, "health check port")
         if self.rise < 1 or self.fall < 1:
-            raise Invalid(f"health check with rise {self.rise} and fall {self.fall}: both are at least 1")
+            raise Invalid(f"health check with rise {self.rise} and fall {self.fall}", "both are at least 1")
         if not self.path.startswith("/") or not self.path.isascii() or not self.path.isprintable():
-            raise Invalid(f"health check path {self.path!r}: begin with '/', use printable ASCII")
+            raise Invalid(f"health check path {self.path!r}", "begin with '/', use printable ASCII")
 
     @property
     def protocol(self) -> Protocol:
@@ -97,14 +97,14 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
 
     def __post_init__(self) -> None:
         if not self.protocol.has_ports:
-            raise Invalid(f"{self.protocol} has no ports: choose tcp, udp or sctp")
+            raise Invalid(f"{self.protocol} has no ports", "choose tcp, udp or sctp")
         for number in (self.number, self.target):
             checks.in_range(number, 1, 65535, "port")
         # Open vSwitch's own datapath translates addresses of SCTP, never ports.
         if self.protocol is Protocol.SCTP and self.target != self.number:
             raise Invalid(
-                f"port {self.number}/sctp can't forward to port {self.target}: SCTP ports are not "
-                "translated; let the backends listen on the same port"
+                f"port {self.number}/sctp can't forward to port {self.target}",
+                "SCTP ports are not translated; let the backends listen on the same port",
             )
 
 
@@ -112,7 +112,7 @@ def _check_unique(ports: tuple[ServicePort, ...], owner: str) -> None:
     numbers = [(port.protocol, port.number) for port in ports]
     if len(set(numbers)) != len(numbers):
         protocol, number = next(each for each in numbers if numbers.count(each) > 1)
-        raise Invalid(f"{owner} has port {number}/{protocol} twice: name each once")
+        raise Invalid(f"{owner} has port {number}/{protocol} twice", "name each once")
 
 
 class Readiness(StrEnum):
@@ -247,22 +247,22 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
         if self.name:
             checks.name(self.name, "backend")
         if self.port is not None and (self.name or self.health is not None):
-            raise Invalid("a port can't have its own name or health check as a backend: use its address")
+            raise Invalid("a port can't have its own name or health check as a backend", "use its address")
         if self.ports:
             _check_unique(self.ports, "a backend")
         if not 1 <= len(self.slots) <= MAX_WEIGHT or not all(0 <= slot < MAX_SLOTS for slot in self.slots):
-            raise Invalid(f"backend with weight {len(self.slots)}: choose 1 to {MAX_WEIGHT}")
+            raise Invalid(f"backend with weight {len(self.slots)}", f"choose 1 to {MAX_WEIGHT}")
 
     def _check_addresses(self) -> None:
         """A published port's packets pass no router that would drop such addresses, so no record has one."""
         if not self.ips or len({":" in each for each in self.ips}) != len(self.ips):
             raise Invalid(
-                f"backend {self.key!r} needs one address, or one of each IP version: add each alone"
+                f"backend {self.key!r} needs one address, or one of each IP version", "add each alone"
             )
         for each in map(checks.ip, self.ips):
             is_special = each.is_multicast or each.is_unspecified or each.is_loopback or each.is_link_local
             if is_special or str(each) == "255.255.255.255" or getattr(each, "ipv4_mapped", None):
-                raise Invalid(f"no packet is routed to backend {each}: choose a machine's routable address")
+                raise Invalid(f"no packet is routed to backend {each}", "choose a machine's routable address")
 
     @property
     def needs_schema(self) -> int:

@@ -37,7 +37,7 @@ def choice(kind: type[Choice], text: str, what: str) -> Choice:
     try:
         return kind(usual_word(text, list(kind)).strip().lower())
     except ValueError:
-        raise Invalid(f"{what} {text!r} is unknown: choose {_one_of(kind)}") from None
+        raise Invalid(f"{what} {text!r} is unknown", f"choose {_one_of(kind)}") from None
 
 
 # -- addresses
@@ -48,7 +48,7 @@ def address(text: str, what: str = "address") -> IPAddress:
     bare, slash, length = text.strip().partition("/")
     found = checks.ip(bare.removeprefix("[").removesuffix("]"), what)
     if slash and not (_is_number(length) and int(length) <= found.max_prefixlen):
-        raise Invalid(f"{what} {text!r} has no prefix length after its '/': write it like {found}")
+        raise Invalid(f"{what} {text!r} has no prefix length after its '/'", f"write it like {found}")
     return found
 
 
@@ -61,7 +61,7 @@ def subnet(text: str) -> IPNetwork:
     prefix = checks.prefix(text)
     if "/" not in text:
         likely = ipaddress.ip_network((text, _SUBNET_LENGTHS[prefix.version]), strict=False)
-        raise Invalid(f"subnet {text!r} has no prefix length: did you mean {likely}?")
+        raise Invalid(f"subnet {text!r} has no prefix length", f"did you mean {likely}?")
     return prefix
 
 
@@ -70,7 +70,7 @@ def destination(text: str, next_hops: Sequence[str]) -> IPNetwork:
     if text.strip().lower() != "default":
         return checks.prefix(text.strip())
     if not next_hops:
-        raise Invalid(f"route {text!r} may be of IPv4 or of IPv6: write 0.0.0.0/0 or ::/0")
+        raise Invalid(f"route {text!r} may be of IPv4 or of IPv6", "write 0.0.0.0/0 or ::/0")
     return checks.prefix("::/0" if ":" in next_hops[0] else "0.0.0.0/0")
 
 
@@ -108,7 +108,7 @@ def protocol(text: str, among: Iterable[Protocol] | None = None) -> KnownProtoco
         known = None
     if known is None or (among is not None and known.protocol not in among):
         choices = (*Protocol, "a number up to 255") if among is None else among
-        raise Invalid(f"protocol {text!r} is unknown: choose {_one_of(choices)}")
+        raise Invalid(f"protocol {text!r} is unknown", f"choose {_one_of(choices)}")
     return known
 
 
@@ -116,7 +116,7 @@ def port_range(text: str) -> tuple[int, int]:
     """One port or a closed range: `80`, `80-90`, or `80:90` as iptables writes it."""
     found = re.fullmatch(r"\s*([0-9]{1,5})(?:\s*[-:]\s*([0-9]{1,5}))?\s*", text, re.ASCII)
     if found is None:
-        raise Invalid(f"ports {text!r} can't be read: write them like 80 or 80-90")
+        raise Invalid(f"ports {text!r} can't be read", "write them like 80 or 80-90")
     first, last = found.groups()
     return int(first), int(last or first)
 
@@ -143,10 +143,10 @@ def packets(protocols: str | None, ports: str | None, *, of_domain: bool = False
         numbers, slash, name = item.partition("/")
         own = [protocol(name, [each for each in Protocol if each.has_ports])] if slash else usual
         if named and own[0] not in named:
-            raise Invalid(f"port {item.strip()} is not of protocol {protocols}: leave the protocol out")
+            raise Invalid(f"port {item.strip()} is not of protocol {protocols}", "leave the protocol out")
         found += (Packets(each, port_range(numbers)) for each in own)
     if unused := [each.protocol for each in named if all(one.known != each for one in found)]:
-        raise Invalid(f"protocol {unused[0]} has none of the ports {ports}: leave the protocol out")
+        raise Invalid(f"protocol {unused[0]} has none of the ports {ports}", "leave the protocol out")
     return list(dict.fromkeys(found))
 
 
@@ -180,13 +180,13 @@ def icmp_type(text: str, family: int | None) -> int:
     if _is_number(name) and len(name) <= 3:
         return int(name)
     if name not in _ICMP:
-        raise Invalid(f"ICMP type {text!r} is unknown: write its number, or a name like echo-request")
+        raise Invalid(f"ICMP type {text!r} is unknown", "write its number, or a name like echo-request")
     of_v4, of_v6 = _ICMP[name]
     if family is None and of_v4 is not None and of_v6 is not None:
-        raise Invalid(f"ICMP type {text!r} is {of_v4} in IPv4 and {of_v6} in IPv6: choose --family 4 or 6")
+        raise Invalid(f"ICMP type {text!r} is {of_v4} in IPv4 and {of_v6} in IPv6", "choose --family 4 or 6")
     found = of_v6 if family == 6 else of_v4
     if found is None:
-        raise Invalid(f"ICMP type {text!r} does not exist in IPv{family or 4}: choose the other family")
+        raise Invalid(f"ICMP type {text!r} does not exist in IPv{family or 4}", "choose the other family")
     return found
 
 
@@ -240,17 +240,18 @@ def rate(text: str) -> tuple[int, int | None]:
 def _kbit(text: str, whole: str) -> int:
     found = _RATE.fullmatch(text)
     if found is None:
-        raise Invalid(f"rate {whole!r} can't be read: {_LIKE}")
+        raise Invalid(f"rate {whole!r} can't be read", _LIKE)
     number, prefix, unit = found.groups()
     name = f"{prefix.lower()}bit"
     if unit.lower() != "bit":
         # "mbps" means bytes to tc(8), but bits to iperf3 and most people.
         raise Invalid(
-            f"rate {whole!r} may mean bits or bytes: write {number}{name}, or {Decimal(number) * 8:f}{name}"
+            f"rate {whole!r} may mean bits or bytes",
+            f"write {number}{name}, or {Decimal(number) * 8:f}{name}",
         )
     kbit = Decimal(number) * _UNITS[name]
     if kbit != kbit.to_integral_value() or kbit < 1:
-        raise Invalid(f"rate {whole!r} is not a whole number of kbit: {_LIKE}")
+        raise Invalid(f"rate {whole!r} is not a whole number of kbit", _LIKE)
     return int(kbit)
 
 
@@ -273,7 +274,9 @@ def dscp(text: str) -> int:
     if mark in _DSCP:
         return _DSCP[mark]
     if not _is_number(mark) or int(mark) > MAX_DSCP:
-        raise Invalid(f"DSCP {text!r} is not valid: choose 0 to {MAX_DSCP}, or a name like ef, af41 or cs1")
+        raise Invalid(
+            f"DSCP {text!r} is not valid", f"choose 0 to {MAX_DSCP}, or a name like ef, af41 or cs1"
+        )
     return int(mark)
 
 
@@ -286,7 +289,7 @@ def seconds(text: str) -> float:
     """A time: `90`, `1.5`, `500ms`, `5s`, `2m`, `1h`, `1d`, `1m30s`."""
     plain = text.strip().lower()
     if not _DURATION.fullmatch(plain):
-        raise Invalid(f"time {text!r} can't be read: write seconds, or like 500ms, 5s, 2m, 1h or 1d")
+        raise Invalid(f"time {text!r} can't be read", "write seconds, or like 500ms, 5s, 2m, 1h or 1d")
     parts = re.findall(rf"{_AMOUNT}([a-z]*)", plain)
     return float(sum(Decimal(amount) * _MILLISECONDS[unit] for amount, unit in parts) / 1000)
 

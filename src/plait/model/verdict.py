@@ -42,10 +42,11 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if ip(self.source).version != ip(self.target).version:
             raise Invalid(
-                f"{self.source} and {self.target} have different IP versions: choose two of the same version"
+                f"{self.source} and {self.target} have different IP versions",
+                "choose two of the same version",
             )
         if self.protocol is Protocol.ANY:
-            raise Invalid("an attempt has one protocol: choose its name or number")
+            raise Invalid("an attempt has one protocol", "choose its name or number")
         checks.in_range(self.number, 0, MAX_NUMBER, "port")
 
     @property

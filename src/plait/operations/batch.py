@@ -7,6 +7,7 @@ from typing import NamedTuple, NotRequired, TextIO, TypedDict
 import click
 
 from plait.input_file import text_of
+from plait.operations.errors import UsageError
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result
 
@@ -42,15 +43,15 @@ def _lines(file: TextIO) -> Iterator[str]:
         while line := file.readline(LONGEST_LINE + 1):
             number += 1
             if number > MOST_LINES:
-                raise click.UsageError(f"{file.name} has more than {MOST_LINES:,} lines: give it in parts")
+                raise UsageError(f"{file.name} has more than {MOST_LINES:,} lines", "give it in parts")
             if len(line) > LONGEST_LINE:
-                raise click.UsageError(
-                    f"line {number} of {file.name} has more than {LONGEST_LINE} characters: "
-                    "write one name a line"
+                raise UsageError(
+                    f"line {number} of {file.name} has more than {LONGEST_LINE} characters",
+                    "write one name a line",
                 )
             yield line
     except UnicodeDecodeError:
-        raise click.UsageError(f"{file.name} is not text: name a file with one name a line") from None
+        raise UsageError(f"{file.name} is not text", "name a file with one name a line") from None
 
 
 class Counts(TypedDict):

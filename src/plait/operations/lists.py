@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import click
 
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, Page, Work
 from plait.operations.parameters import OneOf
 from plait.operations.results import ChangedRows, Columns, Result, Row, Table
@@ -153,7 +154,7 @@ class Listing:
         from plait.intent.paging import IndexWalk
 
         if not re.fullmatch(r"[\w.:/-]*", page.after, re.ASCII):
-            raise click.UsageError("field 'after' is not the 'next' of a page of this list: begin without it")
+            raise UsageError("field 'after' is not the 'next' of a page of this list", "begin without it")
         # One more row shows whether a next page exists.
         walk = IndexWalk(
             intent.store, None if self.all_projects else intent.project, page.after, page.size + 1

@@ -12,10 +12,9 @@ from functools import partial
 from ipaddress import ip_network
 from typing import Any, TypeVar
 
-import click
-
 from plait.model import checks, spelling
 from plait.model.typos import keyword_question
+from plait.operations.errors import UsageError
 from plait.operations.results import Row, text_of
 
 R = TypeVar("R", bound=Row)
@@ -45,7 +44,7 @@ class Selection:
         for text in asked["filter"]:
             parts = _FILTER.fullmatch(text)
             if parts is None:
-                raise click.UsageError(f"--filter {text!r} can't be read: write it like {fields[0]}=VALUE")
+                raise UsageError(f"--filter {text!r} can't be read", f"write it like {fields[0]}=VALUE")
             self._add(*parts.groups())
         order = (each.strip() for text in asked["sort"] for each in text.split(","))
         self._order = [(self._named(each.removeprefix("-"))[1][0], each.startswith("-")) for each in order]
@@ -84,7 +83,7 @@ class Selection:
             if field in self._fields:
                 return field, (field,)
         remedy = keyword_question(name, self._fields) or f"choose one of {', '.join(self._fields)}"
-        raise click.UsageError(f"this list has no field {written!r}: {remedy}")
+        raise UsageError(f"this list has no field {written!r}", remedy)
 
 
 def _test(name: str, value: str) -> Test:

@@ -15,6 +15,8 @@ from typing import NewType, Protocol
 
 import msgspec
 
+from plait.model.messages import PlaitError
+
 Revision = NewType("Revision", int)
 LeaseId = NewType("LeaseId", int)
 
@@ -103,7 +105,7 @@ class Batch(msgspec.Struct, frozen=True):
     changes: tuple[Change, ...]
 
 
-class StoreError(Exception):
+class StoreError(PlaitError):
     """The store or its configuration has a problem; the message names the remedy."""
 
 

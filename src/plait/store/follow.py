@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import msgspec
 
+from plait.model.messages import Message, remedy_of
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import ABSENT, Change, Compacted, Revision, Snapshot, Store, StoreError
@@ -44,6 +45,11 @@ class Unavailable(msgspec.Struct, frozen=True):
     """The store can't be reached; reported once for every outage. `reason` has the cause and the remedy."""
 
     reason: str
+    remedy: str = ""
+
+    @property
+    def message(self) -> Message:
+        return Message.ending_in(self.reason, self.remedy)
 
 
 class Available(msgspec.Struct, frozen=True):
@@ -129,7 +135,7 @@ async def follow(
         except StoreError as error:
             if not lost:
                 lost = True
-                yield Unavailable(str(error))
+                yield Unavailable(str(error), remedy_of(error))
         if clock() - watches_since > LAST_RETRY_S:
             attempt.succeeded()
 

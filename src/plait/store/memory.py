@@ -109,7 +109,7 @@ class MemoryStore(Driver):
 
     def _check_open(self) -> None:
         if self._closed:
-            raise StoreError("the store is closed: open it again")
+            raise StoreError("the store is closed", "open it again")
 
     async def _turn(self) -> None:
         """Let other tasks run first, as any store behind a network does; then end the leases that are due."""

@@ -79,8 +79,9 @@ def refuse_missing(url: str) -> None:
     path = Path(unquote(parts.path))
     if parts.scheme == "sqlite" and not path.exists():
         raise StoreUnavailable(
-            f"there is no store at {path}: correct --store, PLAIT_STORE or option store, or create an "
-            "object there, which creates the store"
+            f"there is no store at {path}",
+            "correct --store, PLAIT_STORE or option store, or create an "
+            "object there, which creates the store",
         )
 
 
@@ -103,12 +104,12 @@ def options_of(parts: SplitResult, allowed: Sequence[str]) -> dict[str, str]:
         if "@" in parts.query:
             # An unescaped "?" in a password makes the rest of it look like options.
             raise _unescaped(parts.geturl())
-        raise StoreError(f"store URL has the option {name!r}, {parts.scheme}: takes {', '.join(allowed)}")
+        raise StoreError(f"store URL has the option {name!r}, {parts.scheme}", f"takes {', '.join(allowed)}")
     return options
 
 
 def _unescaped(url: str) -> StoreError:
-    return StoreError(f"store URL {without_password(url)!r} has / or ? in its password: write %2F or %3F")
+    return StoreError(f"store URL {without_password(url)!r} has / or ? in its password", "write %2F or %3F")
 
 
 def split_url(url: str) -> SplitResult:
@@ -144,7 +145,7 @@ def _open_by_name(scheme: str, url: str) -> Driver:
             return cast(Driver, import_module(f"plait.store.{room}.driver").open_store(url))
         except ModuleNotFoundError as error:
             raise StoreError(
-                f"a store {scheme}:// needs the library {error.name}: pip install 'plait[{room}]'"
+                f"a store {scheme}:// needs the library {error.name}", f"pip install 'plait[{room}]'"
             ) from None
     from importlib.metadata import entry_points
 
@@ -153,7 +154,7 @@ def _open_by_name(scheme: str, url: str) -> Driver:
             opener = entry.load()
         except (ImportError, AttributeError) as error:
             raise StoreError(
-                f"the driver for {scheme}:// ({entry.value}) can't be loaded, {error}: install it again"
+                f"the driver for {scheme}:// ({entry.value}) can't be loaded, {error}", "install it again"
             ) from None
         return cast(Driver, opener(url))
     raise _wrong(url)
@@ -164,4 +165,4 @@ def _synchronous(parts: SplitResult) -> "Synchronous":
         case ("full" | "normal") as synchronous:
             return synchronous
         case other:
-            raise StoreError(f"store URL has synchronous={other!r}: use full or normal")
+            raise StoreError(f"store URL has synchronous={other!r}", "use full or normal")

@@ -50,9 +50,9 @@ class Tls(msgspec.Struct, frozen=True):
         import ssl
 
         if self.verify not in ("full", "ca"):
-            raise StoreError(f"store URL has verify={self.verify!r}: use full or ca")
+            raise StoreError(f"store URL has verify={self.verify!r}", "use full or ca")
         if bool(self.cert) != bool(self.key):
-            raise StoreError("store URL has one of the options cert and key: give both, or none")
+            raise StoreError("store URL has one of the options cert and key", "give both, or none")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = self.verify == "full"
         try:
@@ -64,7 +64,7 @@ class Tls(msgspec.Struct, frozen=True):
                 load_key_pair(context, self.cert, self.key)
         except (OSError, ValueError) as error:
             files = ", ".join(filter(None, (self.ca, self.cert, self.key)))
-            raise StoreError(f"store URL: TLS files {files}: {error}: name readable PEM files") from None
+            raise StoreError(f"store URL: TLS files {files}: {error}", "name readable PEM files") from None
         return context
 
 
@@ -85,7 +85,7 @@ class ServerUrl(msgspec.Struct, frozen=True, kw_only=True):
         """Return an option that counts servers. Raises StoreError."""
         text = self.options.get(option, str(default))
         if not re.fullmatch("[0-9]{1,2}", text):
-            raise StoreError(f"store URL has {option}={text!r}: use a number from 0 to 99")
+            raise StoreError(f"store URL has {option}={text!r}", "use a number from 0 to 99")
         return int(text)
 
 
@@ -101,7 +101,7 @@ def parse(url: str, *, port: int, options: Sequence[str] = ()) -> ServerUrl:
     if tls is not None:
         tls.context()
     elif of_tls:
-        raise StoreError(f"store URL names TLS files, and no TLS: use {parts.scheme}{TLS_SUFFIX}://")
+        raise StoreError("store URL names TLS files, and no TLS", f"use {parts.scheme}{TLS_SUFFIX}://")
     login, _, addresses = parts.netloc.rpartition("@")
     user, _, password = map(unquote, login.partition(":"))
     # A certificate may be a user's only proof.
@@ -138,8 +138,8 @@ def address_of(text: str, scheme: str, default_port: int) -> Address:
     match = re.fullmatch(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(?::(\d{1,5}))?", text)
     if match is None or not 0 < int(match[2] or default_port) < 1 << 16:
         raise StoreError(
-            f"store URL names {text!r}: a server is host:port, "
-            f"as {scheme}1:{default_port} or [::1]:{default_port}"
+            f"store URL names {text!r}",
+            f"a server is host:port, as {scheme}1:{default_port} or [::1]:{default_port}",
         )
     return Address(match[1].strip("[]"), int(match[2] or default_port))
 
@@ -152,9 +152,9 @@ def password_of(in_url: str, options: Mapping[str, str], user: str) -> str:
         try:
             return read_text(Path(path)).strip()
         except (OSError, ValueError) as error:
-            raise StoreError(f"store URL: password file {path}: {error}: name a readable file") from error
+            raise StoreError(f"store URL: password file {path}: {error}", "name a readable file") from error
     if password := os.environ.get(PASSWORD_VARIABLE):
         return password
     raise StoreError(
-        f"store URL names user {user!r} and no password: give ?password-file= or {PASSWORD_VARIABLE}"
+        f"store URL names user {user!r} and no password", f"give ?password-file= or {PASSWORD_VARIABLE}"
     )

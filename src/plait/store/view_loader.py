@@ -62,7 +62,7 @@ class RecordDecoder:
         try:
             entity = None if value is None else decode(kind, value)
             if entity is not None and (own := getattr(entity, "id", None)) != id:
-                raise Invalid(f"it describes {kind.kind} {own!r}: write it under its own key")
+                raise Invalid(f"it describes {kind.kind} {own!r}", "write it under its own key")
         except Invalid as error:
             self.refuse(kind, id, str(error))
             return None

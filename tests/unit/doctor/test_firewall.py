@@ -8,6 +8,7 @@ from tests.unit.net.test_firewall import DROP, iptables
 from plait.agent.options.config import Config
 from plait.cluster.files import Files
 from plait.doctor import firewall
+from plait.model.faults import FaultKind
 from plait.net.firewall import listing
 from plait.net.firewall.openings import Opening
 
@@ -28,6 +29,6 @@ async def test_the_remedy_for_lost_tunnels_also_opens_the_closed_ports_of_a_mana
     monkeypatch.setattr(Files, "is_manager", is_manager)
     facts = SimpleNamespace(is_encrypted=False, config=Config(host="h1", underlay_address="127.0.0.1"))
     finding = await firewall.lost_between_hosts(
-        facts, "tunnels fail", "ask the provider", Opening("udp", 7948)
+        facts, FaultKind("lost", "tunnels fail", "ask the provider")(), Opening("udp", 7948)
     )
     assert finding.remedy.startswith(allowed)

@@ -6,9 +6,15 @@ import sys
 from pathlib import Path
 from string import Formatter
 
+import msgspec
+
+from plait.agent.faults import Components
+from plait.api.problems import problem_of as problem_details
 from plait.diagnose.problems import explained
 from plait.doctor.document import declared, document
+from plait.frontends.engines.containers import problem_of, read_member
 from plait.model import components, fault_kinds
+from plait.model.checks import Invalid
 from plait.model.entities import Problem
 from plait.model.faults import FaultKind
 
@@ -55,10 +61,29 @@ def test_a_fault_is_explained_only_by_present_faults_of_its_own_host() -> None:
         ("disk", (), "free disk space for state_dir"),
         ("replica-unsaved", ("disk",), "free some space at /var"),
         ("replica-unsaved", (), "free some space at /var"),
-        ("other", (), "run 'x: y'"),
+        ("other", (), "see 'plait status'"),
     ]
 
 
 def test_the_remedy_of_a_wrong_label_is_that_of_its_message() -> None:
-    fault = components.fault_of("containers", "container 'a' is closed: unknown label: write plait.groups")
-    assert (fault.kind.code, fault.remedy) == ("containers", "write plait.groups")
+    member, states = read_member("a", {"plait.groups": "b:c"}, {}), Components()
+    states.set_problems("containers", [problem_of(member, f"is closed: {member.unknown_filter}")])
+    fault = components.fault_of("containers", states.states["containers"], states.remedies["containers"])
+    assert fault.kind.code == "containers"
+    assert fault.remedy.startswith("use 1 to 63 letters")
+    assert msgspec.json.encode((member, states.states, states.remedies))
+    states.set("containers", "it broke: badly")
+    assert not states.remedies
+
+
+def test_a_remedy_passes_the_errors_that_quote_it_and_no_others() -> None:
+    def handled(template: str) -> Invalid:
+        error = Invalid(template.format(cause := Invalid("a: b is wrong", "write c: d")))
+        error.__context__ = cause
+        return error
+
+    answers = [problem_details(handled(template)) for template in ("option x: {}", "({}): No such file")]
+    assert [(answer["problem"], answer["way_out"]) for answer in answers] == [
+        ("option x: a: b is wrong", "write c: d"),
+        ("(a: b is wrong: write c: d): No such file", None),
+    ]

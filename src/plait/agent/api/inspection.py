@@ -80,6 +80,7 @@ class Inspection(Part):
         return {
             "host": view.host,
             "components": dict(self._engine.components.states),
+            "remedies": dict(self._engine.components.remedies),
             "awaited": sorted(self._engine.gate.awaited),
             "ports": self._driver.reporting.statuses.counts(),
             "networks": view.count(Network),

@@ -24,6 +24,7 @@ from plait.diagnose.agent_view import CALL, AgentView
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Health, Host, LiveHost, Port
 from plait.model.membership import Admission
+from plait.model.messages import Message
 from plait.model.view.records import Key
 from plait.net.files import read_secret, write_secret
 from plait.reach.opening import Plane
@@ -98,6 +99,7 @@ class WithoutStore(Part):
             contacts=self._driver.presence.contacts,
             problems=self._engine.faults.reported,
             details=self._engine.components.details(self._view.host),
+            remedies=tuple(self._engine.components.remedies.items()),
         )
         statuses = map(self._driver.reporting.statuses.last, self._view.ids(Port))
         return records_of_all([health, *filter(None, statuses)])
@@ -136,7 +138,8 @@ class WithoutStore(Part):
 
     def _outage_reason(self) -> str:
         state = self._engine.components.states.get("store", STARTING)
-        return "" if state in ("ok", STARTING) else state
+        remedy = self._engine.components.remedies.get("store", "")
+        return "" if state in ("ok", STARTING) else Message.ending_in(state, remedy).problem
 
     async def _probe_store(self) -> str:
         """Return why the store does not answer, because its watches notice that only after some seconds."""
@@ -144,7 +147,7 @@ class WithoutStore(Part):
             async with asyncio.timeout(PROBE_S):
                 await self._driver.store.get([keys.ROOT])
         except (StoreError, TimeoutError) as error:
-            return str(error) or "it gives no answer"
+            return Message.quoting(error).problem or "it gives no answer"
         return ""
 
     # -- the notes

@@ -188,10 +188,10 @@ class IntentFeed(Part):
                         self._engine.gate.mark_complete(HOSTS)
                         are_known = True
                         continue
-                    case Unavailable(reason):
+                    case Unavailable() as outage:
                         self._take_in_hosts()
                         are_known = True
-                        self._on_store(reason)
+                        self._on_store(outage.message)
                         continue
                     case Available():
                         self._on_store("")

@@ -18,6 +18,7 @@ from contextlib import aclosing
 from plait.agent.engine import MOMENT_S, Engine
 from plait.agent.feeds.sources import PortsSource
 from plait.agent.replica.replica import Replica
+from plait.model.messages import Message
 from plait.model.services import Backend
 from plait.model.view.records import Change
 from plait.retry import Retry
@@ -199,8 +200,8 @@ class PrefixFollower:
                     case Changes(_, changes):
                         changed = {change.key: change.value for change in changes}
                         await self._apply_items(source, changed, is_full=False)
-                    case Unavailable(reason):
-                        self._on_store(reason)
+                    case Unavailable() as outage:
+                        self._on_store(outage.message)
                     case Available():
                         self._on_store("")
 
@@ -223,7 +224,7 @@ class PrefixFollower:
                 break
             except StoreError as error:
                 has_failed = True
-                self._on_store(str(error))
+                self._on_store(Message.quoting(error))
         if has_failed:
             self._on_store("")
         return items

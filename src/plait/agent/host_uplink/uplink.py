@@ -31,6 +31,7 @@ from plait.model.entities import LiveHost
 from plait.model.external import Publication
 from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTES, Listener, version_of
 from plait.model.mesh import Encryption
+from plait.model.messages import Message
 from plait.model.view.records import Change, Key, KeyKind, RoutedSubnet, Uplinks
 from plait.model.view.routed_subnets import candidates, choose
 from plait.net import nftables
@@ -323,8 +324,8 @@ class HostUplink(DevicePart):
             elif not wanted.exits:
                 problems.append("this host has no address on its private link yet")
         view = self._engine.view
-        problems += (": ".join(why) for id, why in self._ports.refused.items() if view.get(Publication, id))
-        state = "; ".join(dict.fromkeys(problems)) or "ok"
+        problems += (Message(*why) for id, why in self._ports.refused.items() if view.get(Publication, id))
+        state = Message.joined(dict.fromkeys(problems)) or "ok"
         if state != self._state:
             self._state = state
             self._engine.components.set("host uplink", state)

@@ -196,7 +196,8 @@ class ClusterOptions:
         if 0 < self.host_silence_s < _LEAST_SILENCE_S:
             raise ConfigError(
                 f"option host_silence_s: {self.host_silence_s:g} would mistake a few lost packets for an "
-                f"unreachable host: choose {_LEAST_SILENCE_S:g} or more, or 0 for no probes"
+                "unreachable host",
+                f"choose {_LEAST_SILENCE_S:g} or more, or 0 for no probes",
             )
         for seed in self.gossip_seeds:
             host, _, port = seed.rpartition(":")
@@ -207,6 +208,6 @@ class ClusterOptions:
                 is_right = False
             if not is_right:
                 raise ConfigError(
-                    f"option gossip_seeds: {seed!r} is not an address and port: write it like "
-                    "172.16.0.1:7947 or [fd00::1]:7947"
+                    f"option gossip_seeds: {seed!r} is not an address and port",
+                    "write it like 172.16.0.1:7947 or [fd00::1]:7947",
                 )

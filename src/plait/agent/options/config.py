@@ -129,17 +129,18 @@ class Config(
         address = self.underlay_address
         if address and any(span(pool.prefix).covers(span(address)) for pool in link.ranges):
             raise ConfigError(
-                f"option direct_ranges contains the underlay address {address}: choose a range without it"
+                f"option direct_ranges contains the underlay address {address}", "choose a range without it"
             )
         if all(mapping.physical != self.direct_physical for mapping in self.bridge_mappings):
             raise ConfigError(
-                f"option direct_ranges needs an uplink to {self.direct_physical!r}: add "
-                f"{self.direct_physical}:BRIDGE to bridge_mappings, or set direct_physical"
+                f"option direct_ranges needs an uplink to {self.direct_physical!r}",
+                f"add {self.direct_physical}:BRIDGE to bridge_mappings, or set direct_physical",
             )
         if Plane.EVPN in self.reach:
             raise ConfigError(
                 "option direct_ranges does not work with reach = 'evpn', whose routes can't carry underlay "
-                "addresses: remove one of the two"
+                "addresses",
+                "remove one of the two",
             )
 
     def _check_udp_ports(self) -> None:
@@ -155,7 +156,7 @@ class Config(
         for option, port in udp_ports.items():
             same = next((other for other in udp_ports if other != option and udp_ports[other] == port), None)
             if same is not None:
-                raise ConfigError(f"options {option} and {same} are both {port}: change one of them")
+                raise ConfigError(f"options {option} and {same} are both {port}", "change one of them")
 
 
 def check_names(found: Mapping[str, object], file: Path) -> None:

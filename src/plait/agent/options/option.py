@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from plait.input_file import read_text
+from plait.model.messages import PlaitError
 
 ENVIRONMENT_PREFIX = "PLAIT_"
 HIDDEN = "***"
@@ -24,7 +25,7 @@ C = TypeVar("C")
 _TYPOGRAPHIC = dict.fromkeys("“”„«»‘’‚", "a straight quote") | {"\N{NO-BREAK SPACE}": "a plain space"}
 
 
-class ConfigError(ValueError):
+class ConfigError(PlaitError, ValueError):
     """An option is invalid. The message names the option, its value, its source and the valid values."""
 
 
@@ -154,7 +155,7 @@ def read_toml(file: Path) -> dict[str, Any]:
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise ConfigError(
-            f"configuration file {file} is not UTF-8 in line {line}: save it as UTF-8"
+            f"configuration file {file} is not UTF-8 in line {line}", "save it as UTF-8"
         ) from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise ConfigError(f"configuration file {file} is not TOML: {error}{_typography_hint(text)}") from None
@@ -176,7 +177,7 @@ def refuse_unknown(found: Mapping[str, Any], options: Collection[str], file: Pat
             continue
         if isinstance(value, dict):
             raise ConfigError(
-                f"{file} has a table [{name}]: options belong at the top level, so remove that line"
+                f"{file} has a table [{name}]", "options belong at the top level, so remove that line"
             )
         raise ConfigError(f"unknown option {name!r} in {file}{_suggestion(name, options)}")
 
@@ -193,7 +194,7 @@ def _from_environment(
         elif variable.startswith(ENVIRONMENT_PREFIX):
             near = _closest_name(variable, by_variable, 0.9)
             if near:
-                raise ConfigError(f"unknown option ${variable} in the environment: did you mean ${near}?")
+                raise ConfigError(f"unknown option ${variable} in the environment", f"did you mean ${near}?")
     return given
 
 
@@ -236,7 +237,7 @@ def _parse(declaration: Declared, value: Any, source: str) -> Any:
     except ValueError as wanted:
         shown = HIDDEN if declaration.option.is_secret else repr(value)
         raise ConfigError(
-            f"option {declaration.name} = {shown} ({source}) is wrong: it takes {wanted}"
+            f"option {declaration.name} = {shown} ({source}) is wrong", f"it takes {wanted}"
         ) from None
 
 

@@ -161,7 +161,7 @@ class ServiceOptions:
                 address = checks.ip(server, "server")
                 if address.is_unspecified or address.is_multicast or address in ALIASES_V6:
                     raise checks.Invalid(
-                        f"server {server} is not a valid server address: write it like 192.0.2.53"
+                        f"server {server} is not a valid server address", "write it like 192.0.2.53"
                     )
         except checks.Invalid as error:
             raise ConfigError(f"options dns_zone, dns_upstreams: {error}") from None
@@ -206,16 +206,16 @@ class MetricsOptions:
             address = self.metrics_address
         except ValueError:
             raise ConfigError(
-                f"option metrics_listen = {self.metrics_listen!r} is not an address with a port: write it "
-                f"like 127.0.0.1:{METRICS_PORT} or [::1]:{METRICS_PORT}"
+                f"option metrics_listen = {self.metrics_listen!r} is not an address with a port",
+                f"write it like 127.0.0.1:{METRICS_PORT} or [::1]:{METRICS_PORT}",
             ) from None
         if address is not None and not ip_address(address[0]).is_loopback and self.metrics_token is None:
             raise ConfigError(
-                f"option metrics_listen = {self.metrics_listen!r} is open to other machines: set "
-                "metrics_token, or choose 127.0.0.1"
+                f"option metrics_listen = {self.metrics_listen!r} is open to other machines",
+                "set metrics_token, or choose 127.0.0.1",
             )
         if self.metrics_token is not None and len(self.metrics_token) < MIN_TOKEN_CHARACTERS:
             raise ConfigError(
-                f"option metrics_token is shorter than {MIN_TOKEN_CHARACTERS} characters: generate one with "
-                "'openssl rand -hex 16'"
+                f"option metrics_token is shorter than {MIN_TOKEN_CHARACTERS} characters",
+                "generate one with 'openssl rand -hex 16'",
             )

@@ -138,7 +138,8 @@ class SwitchOptions:
         if self.port_io is PortIo.AFXDP and self.datapath is Datapath.SYSTEM:
             raise ConfigError(
                 "option port_io = 'afxdp' does nothing with datapath = 'system', where the kernel reads the "
-                "devices: choose port_io = 'packet', or datapath = 'netdev'"
+                "devices",
+                "choose port_io = 'packet', or datapath = 'netdev'",
             )
         try:
             checks.device(self.bridge)
@@ -148,12 +149,12 @@ class SwitchOptions:
         for name, target in (("ovsdb", self.ovsdb), ("openflow", self.openflow)):
             if not target.startswith(("unix:", "tcp:", "ssl:")):
                 raise ConfigError(
-                    f"option {name} = {target!r} is wrong: "
-                    "it takes unix:<path>, tcp:<host>:<port> or ssl:<host>:<port>"
+                    f"option {name} = {target!r} is wrong",
+                    "it takes unix:<path>, tcp:<host>:<port> or ssl:<host>:<port>",
                 )
             if target.startswith("ssl:") and self.tls is None:
                 raise ConfigError(
-                    f"option {name} = {target!r} needs tls_ca, tls_cert and tls_key: set all three"
+                    f"option {name} = {target!r} needs tls_ca, tls_cert and tls_key", "set all three"
                 )
 
     def _check_mappings(self) -> None:
@@ -161,17 +162,18 @@ class SwitchOptions:
         for mapping in self.bridge_mappings:
             if mapping.physical == PHYSICAL:
                 raise ConfigError(
-                    f"option bridge_mappings: {PHYSICAL!r} is the host uplink: choose another name"
+                    f"option bridge_mappings: {PHYSICAL!r} is the host uplink", "choose another name"
                 )
             if mapping.bridge == self.bridge:
                 raise ConfigError(
-                    f"option bridge_mappings: {mapping} names the agent's own bridge: name the bridge that "
-                    "has the device"
+                    f"option bridge_mappings: {mapping} names the agent's own bridge",
+                    "name the bridge that has the device",
                 )
             for label in (f"physical network {mapping.physical!r}", f"bridge {mapping.bridge!r}"):
                 if (other := seen.setdefault(label, mapping)) is not mapping:
                     raise ConfigError(
-                        f"option bridge_mappings: {other} and {mapping} both have {label}: remove one of them"
+                        f"option bridge_mappings: {other} and {mapping} both have {label}",
+                        "remove one of them",
                     )
 
     @property

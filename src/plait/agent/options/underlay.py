@@ -86,8 +86,8 @@ class EncryptionOptions:
             raise ConfigError(f"option mesh_network: {error}") from None
         if network.version != 4 or not SHORTEST_PREFIX <= network.prefixlen <= LONGEST_PREFIX:
             raise ConfigError(
-                f"option mesh_network = {self.mesh_network!r} is not suitable: choose an IPv4 prefix from "
-                f"/{SHORTEST_PREFIX} to /{LONGEST_PREFIX}, like {NEW_NETWORK}"
+                f"option mesh_network = {self.mesh_network!r} is not suitable",
+                f"choose an IPv4 prefix from /{SHORTEST_PREFIX} to /{LONGEST_PREFIX}, like {NEW_NETWORK}",
             )
 
 
@@ -152,8 +152,8 @@ class DirectOptions:
                 raise ConfigError(f"option {option}: {error}") from None
             if address.version not in versions - by_family.keys():
                 raise ConfigError(
-                    f"option {option}: {address} belongs to no range: name one address for each family of "
-                    "direct_ranges"
+                    f"option {option}: {address} belongs to no range",
+                    "name one address for each family of direct_ranges",
                 )
             by_family[address.version] = str(address)
         return by_family

@@ -196,7 +196,7 @@ class OwnPorts(Part):
         if self.replica.outage:
             await self.replica.get([keys.host(self.records.host)])
         if not self._may_write:
-            raise StoreUnavailable("another agent has this host's name: see 'plait status'")
+            raise StoreUnavailable("another agent has this host's name", "see 'plait status'")
         async with self._writing:
             await self.replica.complete()
             await self.writer.write()

@@ -154,7 +154,7 @@ class ReplicaRecords(MemoryStore):
             if (thing := after or before) is None or after == before:
                 continue
             if not belongs_to(self.host, thing) or not self.prefix_of(followed_key(thing)):
-                raise NeedsStore(f"a change of a {thing.kind} needs the store: try again when it answers")
+                raise NeedsStore(f"a change of a {thing.kind} needs the store", "try again when it answers")
             changes[followed_key(thing)] = after
         self.change(changes)
         return Committed(self._contents.revision)

@@ -16,6 +16,7 @@ from plait.agent.replica import scope
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
 from plait.model.codec import encode
+from plait.model.messages import Message
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import (
@@ -142,13 +143,13 @@ class Replica(Store):
                 break
             except StoreError as error:
                 has_failed = True
-                self._set_outage(str(error))
+                self._set_outage(Message.quoting(error))
                 self.ready.set()
         if has_failed:
             self._set_outage("")
 
     def _set_outage(self, reason: str) -> None:
-        self.outage = reason
+        self.outage = str(reason)
         (self._answers.clear if reason else self._answers.set)()
         self.on_store(reason)
 
@@ -178,7 +179,7 @@ class Replica(Store):
                             values = {change.key: change.value for change in event.changes}
                             await self._learn_prefix(prefix, event.revision, values, is_full=False)
                         elif prefix == self._bound:
-                            self._set_outage(event.reason if isinstance(event, Unavailable) else "")
+                            self._set_outage(event.message if isinstance(event, Unavailable) else "")
             except StoreError:
                 first = None
 

@@ -31,6 +31,7 @@ from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Barriers, Contact, Health, Host, LiveHost, Problem
+from plait.model.messages import Message, PlaitError
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import (
@@ -62,7 +63,7 @@ class HostClaim(NamedTuple):
     lease: LeaseId
 
 
-class _NameTaken(Exception):
+class _NameTaken(PlaitError):
     """Another agent has the name of this host."""
 
 
@@ -158,7 +159,7 @@ class Presence(Part):
                     way_out="if this repeats, stop the other agent with this name",
                 )
             except _NameTaken as error:
-                self._report_taken(str(error))
+                self._report_taken(Message.quoting(error))
             except StoreError as error:
                 log.log(retry.level, "presence can't be kept, trying again", reason=str(error))
             if clock() - entered_at > self._ttl_s:
@@ -192,7 +193,7 @@ class Presence(Part):
         live, health = items.get(keys.host(self._host)), items.get(keys.health(self._host))
         if keys.agentless(self._host) in items and self._tenure is None:
             remedy = "'plait host delete' it first, or choose another name (option host)"
-            raise _NameTaken(f"controllers drive host {self._host!r}: {remedy}")
+            raise _NameTaken(f"controllers drive host {self._host!r}", remedy)
         if live is not None and health is not None:
             self._refuse_rival(live)
         if keys.inventory(self._host) not in items:
@@ -230,8 +231,8 @@ class Presence(Part):
         vteps = _vteps(item)
         if vteps and self._address not in vteps:
             raise _NameTaken(
-                f"another agent runs as {self._host!r}, at {vteps[0]}: give every agent a name of its own "
-                "(option host)"
+                f"another agent runs as {self._host!r}, at {vteps[0]}",
+                "give every agent a name of its own (option host)",
             )
 
     def _report_taken(self, reason: str) -> None:
@@ -268,6 +269,7 @@ class Presence(Part):
             barriers=self._barriers,
             problems=self._problems,
             details=self.components.details(self._host),
+            remedies=tuple(sorted(self.components.remedies.items())),
         )
         live = self._live and replace(self._live, misses=self._misses, denies=self._denies)
         records: list[tuple[str, LiveHost | Health | None]] = [

@@ -14,6 +14,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
+from plait.model.messages import Message
 from plait.model.view.view import View
 from plait.net.netlink import route_mtu_bytes
 from plait.tasks import wait_at_most
@@ -56,7 +57,7 @@ def without_ipv6(view: View) -> Iterator[str]:
         ports = filter(None, (view.get(Port, id) for id in view.members("plugged in", network.id)))
         has_v6 = any(":" in address for port in ports for address in port.ips)
         if has_v6 and (problem := too_small_for_ipv6(network, view.all(LiveHost))):
-            yield ": ".join(problem)
+            yield Message(*problem)
 
 
 def narrow_route(others: Iterable[LiveHost], mtu_bytes: int) -> str:
@@ -64,9 +65,10 @@ def narrow_route(others: Iterable[LiveHost], mtu_bytes: int) -> str:
     for host in others:
         with suppress(OSError):  # There is no route for the moment.
             if (route_bytes := route_mtu_bytes(host.vtep)) < mtu_bytes:
-                return (
+                return Message(
                     f"the route to host {host.name!r} has an MTU of {route_bytes}, but networks use "
-                    f"{mtu_bytes}: set the underlay's device to {route_bytes} and restart the agent, or "
-                    "switch encryption on"
+                    f"{mtu_bytes}",
+                    f"set the underlay's device to {route_bytes} and restart the agent, or "
+                    "switch encryption on",
                 )
     return ""

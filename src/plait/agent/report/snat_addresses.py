@@ -26,6 +26,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import HostSnatAddresses
 from plait.model.host_uplink import PHYSICAL, is_host_uplink
+from plait.model.messages import Message
 from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.view.needs import published_here
@@ -84,7 +85,7 @@ class SnatAddresses(Part):
                         retry.level, "addresses outside can't be claimed, trying again", reason=str(error)
                     )
             if self._physicals:
-                self._engine.components.set("addresses outside", "; ".join(problems) or "ok")
+                self._engine.components.set("addresses outside", Message.joined(problems) or "ok")
             await wait_at_most(self._wake, AGAIN_S if problems else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
@@ -111,7 +112,7 @@ class SnatAddresses(Part):
                 foreign = self._foreign_addresses(network)
                 claimed = await claim_exit(self._store, host, network, versions=versions, foreign=foreign)
             except (IntentError, Invalid) as error:
-                problems.append(str(error))
+                problems.append(Message.quoting(error))
                 continue
             if claimed.problem:
                 problems.append(claimed.problem)
@@ -140,7 +141,7 @@ class SnatAddresses(Part):
                     log.info("addresses outside given back", network=exit.network, addresses=addresses)
                     await give_back_exit(self._store, host, exit.network)
         except (IntentError, Invalid) as error:
-            problems.append(str(error))
+            problems.append(Message.quoting(error))
 
     def _wanted_networks(self) -> Iterator[tuple[str, tuple[int, ...]]]:
         """The ids of external networks, sorted, and the IP versions of the addresses that this host needs."""
@@ -183,7 +184,8 @@ def _conflict_text(view: View, conflict: WithheldAddress) -> str:
     remedy = "set the pool to addresses that no machine uses ('plait subnet set SUBNET --pool FIRST-LAST')"
     if not _is_of_snat_address(view, conflict):
         remedy += ", and choose another address for the floating IP, router or port"
-    return (
+    return Message(
         f"address {conflict.address} of network {name!r} is not used, because this host itself or a "
-        f"neighbour has it (MAC {conflict.holder}): {remedy}"
+        f"neighbour has it (MAC {conflict.holder})",
+        remedy,
     )

@@ -6,6 +6,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
+from plait.model.messages import Message
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.ovsdb import OvsdbConnection
@@ -113,7 +114,7 @@ def version_problem(software: str) -> str:
     if version is None or (int(version[1]), int(version[2])) >= OLDEST:
         return ""
     oldest = ".".join(map(str, OLDEST))
-    return (
-        f"Open vSwitch {software} is too old, so its flows are left unchanged: install {oldest} or newer, "
-        "which Debian 12 and Ubuntu 24.04 have"
+    return Message(
+        f"Open vSwitch {software} is too old, so its flows are left unchanged",
+        f"install {oldest} or newer, which Debian 12 and Ubuntu 24.04 have",
     )

@@ -28,6 +28,7 @@ from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model import fault_kinds
 from plait.model.entities import Network, Port
+from plait.model.messages import Message
 from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
 from plait.net import endpoint_mtu
 from plait.net.isolation import seal
@@ -279,10 +280,13 @@ class SwitchDatabase(Part):
         return Change(Uplinks, "", Uplinks(tuple(sorted(ofports.items())), physicals))
 
     def _report_uplinks(self, problems: Mapping[str, str]) -> None:
-        wrong = [f"no uplink to {physical!r}: {problems[physical]}" for physical in sorted(problems)]
+        wrong = [
+            Message.quoting(problems[physical], after=f"no uplink to {physical!r}: ")
+            for physical in sorted(problems)
+        ]
         for each in wrong:
             log.warning("physical network can't be reached from here", reason=each)
-        self._engine.components.set("uplinks", "; ".join(wrong) or "ok")
+        self._engine.components.set("uplinks", Message.joined(wrong) or "ok")
 
     async def _report_ports(self, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""

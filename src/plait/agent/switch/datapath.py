@@ -15,6 +15,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import CachePart, Parts, Turn, UnderlayPart
 from plait.agent.switch.access import SwitchLink
+from plait.model.messages import Message
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import takes_missed_packets
 from plait.net.packet_sockets import Filters, tune
@@ -43,9 +44,9 @@ _SWITCH_ENDED = (Unreachable, ConnectionError, FileNotFoundError, ProcessLookupE
 
 KERNEL_DELAY_S = 1.0
 """An Open vSwitch that has just started gives the kernel its sockets before that."""
-NOT_TAKEN = (
-    "Open vSwitch receives no packets from the kernel, as 3.1.0 does if it starts within 10 s of boot: "
-    "restart it (systemctl restart openvswitch-switch)"
+NOT_TAKEN = Message(
+    "Open vSwitch receives no packets from the kernel, as 3.1.0 does if it starts within 10 s of boot",
+    "restart it (systemctl restart openvswitch-switch)",
 )
 
 

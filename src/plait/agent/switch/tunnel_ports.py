@@ -19,6 +19,7 @@ from plait.agent.feeds.intent import HOSTS
 from plait.agent.part import DevicePart
 from plait.agent.switch.collectors import Collectors, existing_collectors
 from plait.model.entities import LiveHost, Transport
+from plait.model.messages import Message
 from plait.model.tunnels import Tunnel, needed, own_ports
 from plait.model.view.records import Change, Key, Tunnels
 from plait.net.sockets import UdpPorts, in_use
@@ -207,7 +208,7 @@ class TunnelPorts(DevicePart):
     def _report_state(self) -> None:
         others = self._other_hosts if self._refused else ()
         problems = problem(self._refused, self._own, others), *self._collectors.problems
-        state = "; ".join(filter(None, problems)) or "ok"
+        state = Message.joined(filter(None, problems)) or "ok"
         if state != self._state:
             self._state = state
             if state != "ok":
@@ -231,5 +232,5 @@ def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others:
             remedy = f"to reach {named} choose another port there (their option {option})"
         else:
             continue
-        lines.append(f"{tunnel}: {reason}: {remedy}")
-    return "; ".join(lines)
+        lines.append(Message(f"{tunnel}: {reason}", remedy))
+    return Message.joined(lines)

@@ -111,7 +111,7 @@ class RestOperation:
         given = [fields.ParameterValue(argument, text, text) for argument, text in first]
         for name, field in self.fields.items():
             if values.get(name) == [] and field.clearing is None and self.resource.method == "PATCH":
-                raise Invalid(f"field {name!r} can't be cleared: give at least one value, or leave it out")
+                raise Invalid(f"field {name!r} can't be cleared", "give at least one value, or leave it out")
             if name in values:
                 given.extend(field.given(values[name]))
             elif field.is_required:

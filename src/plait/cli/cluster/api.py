@@ -31,7 +31,7 @@ def host_and_port(text: str) -> tuple[str, int]:
         if written and url.netloc.endswith(written) and url.username is None:
             host = (url.hostname or "0.0.0.0").encode("idna").decode()
             return host, DEFAULT_PORT if url.port is None else url.port
-    raise Invalid(f"{text!r} is no address: write it like 192.0.2.1:{DEFAULT_PORT} or [::]:{DEFAULT_PORT}")
+    raise Invalid(f"{text!r} is no address", f"write it like 192.0.2.1:{DEFAULT_PORT} or [::]:{DEFAULT_PORT}")
 
 
 @click.group(

@@ -42,7 +42,7 @@ def doctor(
     try:
         config = load({"store": session.store_option, "socket": session.socket_option}, file=file)
     except ConfigError as refusal:
-        report = refused_options(str(refusal))
+        report = refused_options(refusal)
     else:
         report = session.wait((repair if fix else examine)(config, checks, hosts=hosts))
     if session.printer.form == "name":

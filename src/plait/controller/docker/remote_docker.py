@@ -15,6 +15,7 @@ from plait.controller.listener import HostConnections
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.engines.serving import ServiceReconciler
+from plait.model.messages import Message
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 
@@ -74,7 +75,7 @@ class RemoteDocker(Part):
         """Run for ever."""
         while True:
             self._site.engine.components.set(
-                COMPONENT, "its relay is not connected: start 'plait docker relay' there"
+                COMPONENT, Message("its relay is not connected", "start 'plait docker relay' there")
             )
             await self._site.engine.gate.opened()
             relay = await self._line.next_relay()

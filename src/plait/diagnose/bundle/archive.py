@@ -74,7 +74,7 @@ def read(path: Path, name: str, kind: type[T]) -> T | None:
     """Return a member; None if the archive lacks it. Raises StoreError."""
 
     def refusal(reason: str) -> StoreError:
-        return StoreError(f"{path} {reason}: name a whole file that 'plait bundle' wrote")
+        return StoreError(f"{path} {reason}", "name a whole file that 'plait bundle' wrote")
 
     try:
         found = path.stat()
@@ -101,9 +101,9 @@ def read_header(path: Path) -> Header:
     """Raises StoreError unless the file is a bundle that this version can read."""
     header = read(path, HEADER, Header)
     if header is None:
-        raise StoreError(f"{path} is no bundle: name a file that 'plait bundle' wrote")
+        raise StoreError(f"{path} is no bundle", "name a file that 'plait bundle' wrote")
     if header.plait_bundle != FORMAT:
-        raise StoreError(f"{path} has format {header.plait_bundle}, this Plait reads {FORMAT}: upgrade it")
+        raise StoreError(f"{path} has format {header.plait_bundle}, this Plait reads {FORMAT}", "upgrade it")
     return header
 
 
@@ -153,4 +153,4 @@ class _RecordedStore(MemoryStore):
 
 
 def _refuse() -> NoReturn:
-    raise StoreError("a bundle can't be changed, and has no hosts to ask: run this in its cluster")
+    raise StoreError("a bundle can't be changed, and has no hosts to ask", "run this in its cluster")

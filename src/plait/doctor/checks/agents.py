@@ -11,13 +11,14 @@ from plait.agent.faults import STARTING
 from plait.agent.preflight import unwritable
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import HostOverview
-from plait.doctor.facts import Facts, Finding, Results, error, error_of, warning
+from plait.doctor import faults
+from plait.doctor.facts import Facts, Finding, Results
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
 from plait.model import components, fault_kinds
 from plait.model.entities import Problem
+from plait.model.faults import Fault, FaultKind
 
-_LOG = "journalctl -u plait-agent"
 _LEAST_FREE_BYTES = 16 << 20
 
 _EXAMINED = ("store", "cluster", "host", "path", "port")
@@ -30,13 +31,11 @@ async def agent(facts: Facts) -> Results:
     config, status = facts.config, facts.agent
     if isinstance(status, NoAgent):
         as_root = "" if os.geteuid() == 0 else "; run plait doctor as root"
-        remedy = f"systemctl start plait-agent; if it ends again, read its log ({_LOG}){as_root}"
-        yield error(f"no agent listens at {config.socket}", remedy)
+        yield Finding(faults.AGENT_ABSENT(socket=config.socket, details=as_root))
     elif isinstance(status, Exception):
-        yield error(f"the agent hangs ({status})", "systemctl restart plait-agent; traffic continues")
+        yield Finding(faults.AGENT_HANGS(error=status))
     elif status["host"] != config.host:
-        problem = f"the agent runs as host {status['host']}, but the options name {config.host}"
-        yield error(problem, "name the agent's file by --config, or restart the agent with these options")
+        yield Finding(faults.AGENT_OTHER_HOST(running=status["host"], host=config.host))
     else:
         yield f"runs as {config.host}, with {counted(status['own_ports'], 'port')}"
         # The checks of datapath, switch and store name these causes themselves.
@@ -44,8 +43,8 @@ async def agent(facts: Facts) -> Results:
         explained: tuple[str, ...] = ("kernel datapath",)
         explained += ("switch database", "switch flows", "view") if is_switch_away else ()
         explained += ("store", "reach by watch", "view") if isinstance(facts.cluster, Exception) else ()
-        for finding in _components(status["components"], but=explained):
-            yield finding
+        for fault in _components(status["components"], status.get("remedies", {}), but=explained):
+            yield Finding(fault)
 
 
 async def disk(facts: Facts) -> Results:
@@ -53,10 +52,9 @@ async def disk(facts: Facts) -> Results:
     state_dir = Path(facts.config.state_dir)
     for folder in (state_dir, Path(facts.config.socket).parent):
         if problem := unwritable(folder):
-            yield error_of(problem)
+            yield Finding(faults.UNWRITABLE.quoting(problem))
     if state_dir.is_dir() and (free := shutil.disk_usage(state_dir).free) < _LEAST_FREE_BYTES:
-        problem = f"the disk of {state_dir} has {free >> 10} KiB left, so the state cache may not be saved"
-        yield warning(problem, "free disk space there")
+        yield Finding(faults.DISK_LOW(folder=state_dir, free=free >> 10))
 
 
 async def hosts(facts: Facts) -> Results:
@@ -71,8 +69,7 @@ async def hosts(facts: Facts) -> Results:
         by_address.setdefault(each.vtep, []).append(each.name)
     for address, names in by_address.items():
         if len(names) > 1:
-            problem = f"{some('host', names)} have the same underlay address, {address}"
-            yield error(problem, "correct option underlay_address, or 'plait host delete' a former name")
+            yield Finding(faults.UNDERLAY_SHARED(hosts=some("host", names), address=address))
 
 
 def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
@@ -80,42 +77,51 @@ def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
     if host.held is not None:
         remedy = f"correct option store, restore a newer backup, or 'plait store accept {name}'"
         problem = f"{name} does not follow this store: {host.held.reason}"
-        yield Finding("error", problem, remedy, code=host.own_problems[0].code)
+        yield _reworded(_kind_of(host.own_problems[0]), problem, remedy)
     elif state.lost_by or (state.health is None and state.agentless is not None):
         yield _finding(host.own_problems[0])
     elif state.health is None and not is_here:
         problem = f"the agent of {name} does not run{since_text(state.silent_since)}"
         remedy = f"start it and run plait doctor there, or 'plait host delete {name}'"
-        yield Finding("error", problem, remedy, code=host.own_problems[0].code)
+        yield _reworded(_kind_of(host.own_problems[0]), problem, remedy)
     elif state.health is not None and not is_here:
-        for each in _components(dict(state.health.components)):
-            yield Finding("error", f"{name}: {each.problem}", f"on {name}: {each.remedy}", code=each.code)
+        for fault in _components(dict(state.health.components), dict(state.health.remedies)):
+            yield _reworded(fault.kind, f"{name}: {fault.problem}", f"on {name}: {fault.remedy}")
     listing = f"'plait port list --all-projects --host {name}' has the reasons"
     counts = Counter(each.state for each in host.faulty)
     if counts["error"]:
         remedy = f"create the missing devices, or delete the ports; {listing}"
         problem = f"{name} has {counted(counts['error'], 'port')} in error"
-        yield Finding("error", problem, remedy, code=fault_kinds.PORT_ERROR.code)
+        yield _reworded(fault_kinds.PORT_ERROR, problem, remedy)
     if counts["down"]:
         remedy = f"start the endpoints, or delete the ports; {listing}"
         problem = f"{name} has {counted(counts['down'], 'port')} down"
-        yield Finding("warning", problem, remedy, code=fault_kinds.PORT_DOWN.code)
+        yield _reworded(fault_kinds.PORT_DOWN, problem, remedy)
 
 
-def _components(states: Mapping[str, str], but: Collection[str] = ()) -> Iterator[Finding]:
+def _components(
+    states: Mapping[str, str], remedies: Mapping[str, str], *, but: Collection[str] = ()
+) -> Iterator[Fault]:
     unwell = {name: state for name, state in states.items() if state != "ok"}
     # An agent that waits for its view has not started its other parts: both follow from the rest.
     causes = {name: state for name, state in unwell.items() if name != "view" and state != STARTING}
     for name, state in (causes or unwell).items():
         if name not in but:
-            fault = components.fault_of(name, state)
-            problem = fault.text.removesuffix(f": {fault.remedy}")
-            yield Finding("error", problem, fault.remedy, code=fault.kind.code)
+            yield components.fault_of(name, state, remedies.get(name))
 
 
 def _finding(problem: Problem) -> Finding:
-    line = line_of(problem).removesuffix(f": {problem.remedy}")
-    return Finding("warning" if problem.is_warning else "error", line, problem.remedy, code=problem.code)
+    return Finding(Fault(_kind_of(problem), line_of(problem), problem.remedy))
+
+
+def _kind_of(problem: Problem) -> FaultKind:
+    """Return the kind as far as a report shows it, because a newer agent may have an unknown one."""
+    return FaultKind(problem.code, "", "", is_warning=problem.is_warning)
+
+
+def _reworded(kind: FaultKind, problem: str, remedy: str) -> Finding:
+    """Return a fault of `plait status`, worded for a reader on another host."""
+    return Finding(Fault(kind, problem, remedy))
 
 
 async def status(facts: Facts) -> Results:
@@ -139,4 +145,4 @@ def findings(facts: Facts, *, fresh: Collection[str], is_explained: bool) -> Ite
     problems = list(filter(is_new, facts.need_cluster().overview.verdict))
     yield from map(_finding, problems[:_SHOWN])
     if more := len(problems[_SHOWN:]):
-        yield Finding("error", f"{counted(more, 'more problem')}", "'plait status -o json' lists all")
+        yield Finding(faults.MORE_PROBLEMS(more_problems=counted(more, "more problem")))

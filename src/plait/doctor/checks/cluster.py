@@ -19,14 +19,17 @@ from plait.cluster import etcd, local_faults, managing, options, services
 from plait.cluster.certificates import DAY_S, is_signed_by, split_bundle
 from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.join_protocol import JOIN_PORT
-from plait.doctor import firewall
-from plait.doctor.facts import Facts, Finding, Results, advice, error, opened_store, warning
+from plait.doctor import faults, firewall
+from plait.doctor.facts import Facts, Finding, Results, opened_store
 from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
 from plait.intent.commit.allocation import address_usage
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
 from plait.intent.lookup import listing
+from plait.model import fault_kinds
+from plait.model.faults import FaultKind
+from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
 from plait.store.open import split_url, without_password
@@ -52,8 +55,7 @@ async def certificates(facts: Facts) -> Results:
         for finding in judge(pair, files, now=time.time()):
             yield finding
     if files is not None and len(options.managers(files)) == 2:
-        problem = "the cluster has two managers, and stops taking changes when either fails"
-        yield advice(problem, "'plait cluster promote' a third host, or demote one")
+        yield Finding(faults.TWO_MANAGERS(), is_advice=True)
 
 
 def member_files(config: Config) -> Files | None:
@@ -72,24 +74,24 @@ def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
         found = x509.load_pem_x509_certificate(pem)
         authorities = split_bundle(files.authorities.read_text()) if files else []
     except ssl.SSLError:
-        yield error(f"{name} and {pair.key} are no certificate with its key", replace)
+        yield Finding(faults.TLS_KEY_MISMATCH(file=name, key=pair.key, replace_it=replace))
         return
     except (OSError, ValueError) as failure:
-        yield error(f"{name} can't be used ({failure})", f"restore the file, or {replace}")
+        yield Finding(faults.TLS_UNREADABLE(file=name, error=failure, replace_it=replace))
         return
     begins, ends = found.not_valid_before_utc, found.not_valid_after_utc
     if now > ends.timestamp():
-        yield error(f"{name} expired at {_text(ends)}", f"if this host's clock is right, {renew}")
+        yield Finding(faults.TLS_EXPIRED(file=name, time=_text(ends), renew_it=renew))
     elif now < begins.timestamp():
-        yield error(f"{name} is not valid before {_text(begins)}", f"set this host's clock, or else {renew}")
+        yield Finding(faults.TLS_NOT_YET_VALID(file=name, time=_text(begins), renew_it=renew))
     elif ends.timestamp() - now < min(_WARN_DAYS * DAY_S, (ends - begins).total_seconds() / 4):
-        yield warning(f"{name} expires at {_text(ends)}", renew)
+        yield Finding(faults.TLS_EXPIRING(file=name, time=_text(ends), renew_it=renew))
     if files and not any(is_signed_by(pem, each.encode()) for each in authorities):
-        yield error(f"no CA in {files.authorities} has signed {name}", replace)
+        yield Finding(faults.TLS_UNKNOWN_CA(ca_file=files.authorities, file=name, replace_it=replace))
     if (mode := stat.S_IMODE(pair.key.stat().st_mode)) & stat.S_IROTH:
         # Other programs may read a key that is not the cluster's.
         close = partial(to_thread, pair.key.chmod, mode & ~stat.S_IRWXO) if files else None
-        yield warning(f"all users can read {pair.key}", f"chmod o= {pair.key}", close)
+        yield Finding(faults.TLS_KEY_READABLE(key=pair.key), close)
 
 
 def _pairs(config: Config, files: Files | None) -> list[Paths]:
@@ -115,15 +117,12 @@ async def membership(facts: Facts) -> Results:
     """No `init`, `join` or `promote` is half done, and a manager has the address of its etcd."""
     files = member_files(facts.config) or Files()
     yield "manager" if files.is_manager else "member" if files.is_member else "no 'plait cluster' here"
-    for problem, remedy in local_faults.faults(files.folder):
-        yield error(problem, remedy)
+    for fault in local_faults.faults(files.folder):
+        yield Finding(faults.MEMBERSHIP.quoting(Message(*fault)))
     is_administrator = member_files(facts.config) and files.administrator.certificate.exists()
     if is_administrator and not isinstance(facts.cluster, Exception):
         for host in await managing.unfinished_promotions(files):
-            yield error(
-                f"the promotion of {host} has not finished, and blocks others",
-                f"repeat it there, or run 'plait cluster demote {host}'",
-            )
+            yield Finding(faults.PROMOTION_UNFINISHED(host=host))
 
 
 async def gossip(facts: Facts) -> Results:
@@ -137,18 +136,16 @@ async def gossip(facts: Facts) -> Results:
     if not isinstance(facts.agent, Exception):
         members = (await call(facts.config.socket, "gossip"))["members"]
         if silent := hosts.keys() - {each["name"] for each in members if each["state"] != "dead"}:
-            problem = f"gossip gets no answer from {some('host', sorted(silent))}"
-            yield await _closed_gossip(facts, problem, Opening("udp", port), min(silent))
+            yield await _closed_gossip(facts, faults.GOSSIP_SILENT, Opening("udp", port), sorted(silent))
     if closed := await _closed(hosts, port):
-        problem = f"TCP {port} is closed at {some('host', closed)}"
-        yield await _closed_gossip(facts, problem, Opening("tcp", port), closed[0])
+        yield await _closed_gossip(facts, faults.GOSSIP_CLOSED, Opening("tcp", port), closed)
 
 
-async def _closed_gossip(facts: Facts, problem: str, port: Opening, host: str) -> Finding:
+async def _closed_gossip(facts: Facts, kind: FaultKind, port: Opening, hosts: list[str]) -> Finding:
     # Inside the mesh only the firewalls of the two hosts see the port.
     where = "" if facts.is_encrypted else f"allow {port} in both directions, "
-    remedy = f"{where}give all hosts the same gossip_port, and on {host} run: {firewall.OPEN}"
-    return await firewall.lost_between_hosts(facts, problem, remedy, port)
+    fault = kind(hosts=some("host", hosts), port=port, details=where, host=hosts[0])
+    return await firewall.lost_between_hosts(facts, fault, port)
 
 
 async def managers(facts: Facts) -> Results:
@@ -157,9 +154,8 @@ async def managers(facts: Facts) -> Results:
     addresses = [] if files is None else options.managers(files)
     yield ", ".join(addresses) or "none: this host is no member of a 'plait cluster'"
     if closed := await _closed({each: each for each in addresses}, JOIN_PORT):
-        problem = f"TCP {JOIN_PORT} is closed at {some('manager', closed)}, where certificates are renewed"
-        remedy = f"allow TCP {JOIN_PORT} to managers, and there start plait-manager and run: {firewall.OPEN}"
-        yield await firewall.lost_to_server(facts, problem, remedy, JOIN_PORT)
+        fault = faults.MANAGER_CLOSED(port=JOIN_PORT, managers=some("manager", closed))
+        yield await firewall.lost_to_server(facts, fault, JOIN_PORT)
 
 
 async def _closed(addresses: dict[str, str], port: int) -> list[str]:
@@ -184,52 +180,36 @@ async def store(facts: Facts) -> Results:
     url = without_password(facts.config.store).partition("?")[0]
     if isinstance(facts.cluster, Exception):
         port = split_url(url).netloc.rpartition(":")[2]
-        problem = f"{url} gives no answer ({facts.cluster})"
-        remedy = "start the store, or correct option store"
+        fault = faults.STORE_SILENT(url=url, error=facts.cluster)
         if files := member_files(facts.config):
             is_own = etcd.service(files) == services.ETCD if files.is_manager else port == str(etcd.OWN_PORT)
             unit = "plait-etcd" if is_own else "etcd"
-            remedy = (
-                f"run 'systemctl start {unit}' and '{firewall.OPEN}' on the managers; "
-                f"'journalctl -u {unit}' there shows why etcd stopped; if they or their data are lost for "
-                "good, run 'plait cluster recover'"
-            )
-        yield (
-            await firewall.lost_to_server(facts, problem, remedy, int(port))
-            if port.isdecimal()
-            else error(problem, remedy)
-        )
+            fault = faults.ETCD_SILENT(url=url, error=facts.cluster, unit=unit)
+        yield await firewall.lost_to_server(facts, fault, int(port)) if port.isdecimal() else Finding(fault)
         return
     yield f"{url} answers"
     for problem in facts.cluster.overview.problems:
-        yield error(problem, "see docs/how-to/etcd.md")
+        yield Finding(fault_kinds.STORE.quoting(problem))
 
 
 async def records(facts: Facts) -> Results:
     """No claim is leaked, missing or doubled, subnets have addresses left, and members no reserved port."""
     facts.need_cluster()
     async with opened_store(facts.config) as opened:
-        faults = await audit(opened)
+        flaws = await audit(opened)
         # A change of several transactions looks like a fault while it is half done.
-        faults = sorted({*faults} & {*await audit(opened)}) if faults else []
+        flaws = sorted({*flaws} & {*await audit(opened)}) if flaws else []
         usage = await address_usage(opened)
         subnets = await listing.subnets(opened, None)
         reserved = await read_reserved(opened)
         held = await held_by_members(opened, reserved or OF_NEW_CLUSTERS)
     if held:
         ports = some("port", sorted(f"{each.project}/{each.shown_name}" for each in held))
-        remedy = "'plait unpublish' those that no admin has published"
-        yield advice(
-            f"projects with members have {ports}, on the hosts' loopback or with a number for admins",
-            remedy if reserved else f"{remedy}, and run 'plait host-uplink reserve --port 1-1023 --loopback'",
-        )
-    for fault in faults[:_FAULTS_SHOWN]:
-        remedy = "recreate the object, or restore a backup; 'plait audit' lists all such faults"
-        yield error(fault, remedy)
+        reserve = "" if reserved else ", and run 'plait host-uplink reserve --port 1-1023 --loopback'"
+        yield Finding(faults.MEMBERS_HOLD_PORTS(ports=ports, details=reserve), is_advice=True)
+    for flaw in flaws[:_FAULTS_SHOWN]:
+        yield Finding(faults.RECORDS_INCONSISTENT(finding_of_the_audit=flaw))
     for subnet in subnets:
         if (share := usage.get(subnet.id, 0)) >= _NEARLY_FULL:
-            yield warning(
-                f"subnet {subnet.prefix} of project {subnet.project} has allocated {share:.0%} "
-                "of its addresses",
-                "add a subnet ('plait subnet create'), widen its pool, or delete ports",
-            )
+            fault = faults.SUBNET_NEARLY_FULL(prefix=subnet.prefix, project=subnet.project, share=share)
+            yield Finding(fault)

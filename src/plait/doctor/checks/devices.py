@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from plait.doctor.facts import Facts, Finding, Results, error, ip, warning
+from plait.doctor import faults
+from plait.doctor.facts import Facts, Finding, Results, ip
 from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
 from plait.net import links
@@ -35,11 +36,8 @@ async def endpoints(facts: Facts) -> Results:
     yield counted(len(plugged), "device")
     fast = veth.existing(f"{config.ovsdb} {config.bridge} {config.host}")
     if is_userspace and (unsealed := sorted(each for each in plugged | fast if not is_sealed(each))):
-        problem = f"the endpoints at {some('device', unsealed)} can reach this host's own programs"
-        remedy = (
-            "set rp_filter=1, arp_ignore=8 and disable_ipv6=1 on them, and find the tool that resets these"
-        )
-        yield error(problem, remedy, partial(to_thread, seal, unsealed))
+        fault = faults.ENDPOINTS_REACH_HOST(devices=some("device", unsealed))
+        yield Finding(fault, partial(to_thread, seal, unsealed))
     own = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     if all(own in namespace.name for namespace in NAMED.glob("*")):
         return  # Docker names no namespace, so its hosts save these processes at each self-check.
@@ -58,39 +56,33 @@ async def leftovers(facts: Facts) -> Results:
     """No file, port, bridge or namespace remains from a device or an agent that is gone."""
     config = facts.config
     if (corrupt := Path(config.state_dir, "view.corrupt")).exists():
-        problem = f"{corrupt} is a state cache that the agent could not read"
-        yield warning(problem, "check the disk, and remove the file", partial(to_thread, corrupt.unlink))
+        yield Finding(faults.CACHE_CORRUPT(file=corrupt), partial(to_thread, corrupt.unlink))
     index = facts.need_database()
     for each in index.interfaces.values():
         is_lost = each.is_gone or (each.is_device and each.error is not None)
         if is_lost and each.bridge and not each.is_owned and not each.port_id:
             # The operator's bridges may wait for a device; the agent's has no use for one without a port.
-            yield warning(
-                f"bridge {each.bridge} has a port for {each.name}, a device that does not exist",
-                f"ovs-vsctl del-port {each.bridge} {each.name}, or bring the device back",
-                partial(_remove, facts, each) if each.bridge == config.bridge else None,
-            )
+            fault = faults.LEFTOVER_PORT(bridge=each.bridge, device=each.name)
+            yield Finding(fault, partial(_remove, facts, each) if each.bridge == config.bridge else None)
     tunnels = (index.interfaces[name] for name in index.tunnels)
     for bridge in sorted({each.bridge or "" for each in tunnels if each.is_owned} - {config.bridge, ""}):
-        problem = f"bridge {bridge} has tunnels of Plait, from an agent with another value of option bridge"
-        yield warning(problem, f"unless that agent still runs, ovs-vsctl del-br {bridge}")
+        yield Finding(faults.LEFTOVER_BRIDGE(bridge=bridge))
     own = place_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host).device
     for name in sorted(links.aliases("plait-").keys() - index.interfaces.keys() - {own}):
         if re.fullmatch("plait-[0-9a-f]{8}", name):
-            problem = f"device and namespace {name} remain from an agent with another host name or bridge"
-            yield warning(problem, f"unless that agent still runs, ip link del {name}; ip netns del {name}")
+            yield Finding(faults.LEFTOVER_NAMESPACE(name=name))
 
 
 def _inner_end(link: dict[str, Any], namespace: str, *, takes_offloads: bool) -> Iterator[Finding]:
     name = inside(namespace, partial(socket.if_indextoname, link["link_index"]))
-    there = f"ip netns exec {namespace}"
     if not takes_offloads and inside(namespace, partial(has_checksum_offload, name)):
-        problem = f"{name} in {namespace} leaves checksums to the switch, so pings work and TCP does not"
         fix = partial(to_thread, inside, namespace, partial(checksum_offload_off, name))
-        yield error(problem, f"{there} ethtool -K {name} tx off", fix)
+        yield Finding(faults.ENDPOINT_CHECKSUMS(device=name, namespace=namespace), fix)
     if (mtu_bytes := inside(namespace, partial(device_mtu_bytes, name))) > link["mtu"]:
-        problem = f"{name} in {namespace} has an MTU of {mtu_bytes}, but its port carries {link['mtu']}"
-        yield error(problem, f"{there} ip link set {name} mtu {link['mtu']}")
+        fault = faults.ENDPOINT_MTU_TOO_LARGE(
+            device=name, namespace=namespace, mtu=mtu_bytes, limit=link["mtu"]
+        )
+        yield Finding(fault)
 
 
 async def _remove(facts: Facts, interface: Interface) -> None:

@@ -3,15 +3,17 @@
 from collections.abc import Iterator
 
 from plait.cluster.certificates import TOLERANCE_S
-from plait.doctor import firewall
-from plait.doctor.facts import Facts, Finding, Results, Skipped, error, ip, warning
+from plait.doctor import faults, firewall
+from plait.doctor.facts import Facts, Finding, Results, Skipped, ip
 from plait.doctor.firewall import of_tunnel
 from plait.doctor.probes import Direction, ProbedPath, Prober
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
 from plait.model.entities import LiveHost, Network, Transport
+from plait.model.faults import Fault
 from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.mesh import Encryption
+from plait.model.messages import Message
 from plait.model.tunnels import ANSWERS_PROBES, Tunnel
 from plait.net.netlink import device_with_address
 from plait.net.openflow import OpenFlowConnection
@@ -58,11 +60,10 @@ async def mtu(facts: Facts) -> Results:
         for carried in path.carried_bytes.items():
             narrow.setdefault(carried, []).append(path.host.name)
     for (direction, size), names in narrow.items():
-        yield error(
-            f"packets of more than {size} bytes are lost on the path {direction} {_named(names)}",
-            f"raise the MTU of that path to {_mtu_bytes(facts)}, or set the hosts' underlay devices to "
-            f"{size} and restart their agents",
+        fault = faults.LARGE_PACKETS_LOST(
+            size=size, direction=direction, hosts=_named(names), mtu=_mtu_bytes(facts)
         )
+        yield Finding(fault)
 
 
 async def clocks(facts: Facts) -> Results:
@@ -75,12 +76,9 @@ async def clocks(facts: Facts) -> Results:
     for sign, side in ((1, "ahead of"), (-1, "behind")):
         offsets = {each.host.name: sign * each.ahead_s for each in paths}
         if off := {name: offset_s for name, offset_s in offsets.items() if offset_s > _CLOCKS_DIFFER_S}:
-            finding = error if max(off.values()) > TOLERANCE_S else warning
+            kind = faults.CLOCK_WRONG if max(off.values()) > TOLERANCE_S else faults.CLOCK_DRIFT
             wrong = "this host" if len(off) > max(1, len(paths) / 2) else _named(list(off))
-            yield finding(
-                f"the clock of {_named(list(off))} is {max(off.values()):,.0f} s {side} this host's",
-                f"have {wrong} follow a time server (timedatectl set-ntp true)",
-            )
+            yield Finding(kind(hosts=_named(list(off)), seconds=max(off.values()), side=side, host=wrong))
 
 
 async def _paths(facts: Facts) -> list[ProbedPath]:
@@ -134,45 +132,42 @@ async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> l
 async def _silence(facts: Facts, silent: list[LiveHost]) -> Finding:
     """Return the finding for hosts that answer by no transport, with its cause if that is on this host."""
     first = silent[0]
-    problem = f"no tunnel carries a probe to {_named([each.name for each in silent])} and back"
-    there = f"run plait doctor on {first.name}"
+    hosts = _named([host.name for host in silent])
     if facts.is_encrypted:
-        remedy = (
-            f"allow UDP {facts.config.mesh_port} in both directions, and on {first.name} run: {firewall.OPEN}"
-        )
-        return await firewall.lost_between_hosts(facts, problem, remedy)
+        fault = faults.MESH_PROBE_LOST(hosts=hosts, port=facts.config.mesh_port, host=first.name)
+        return await firewall.lost_between_hosts(facts, fault)
     if facts.is_switch_local and isinstance(facts.address, str):
         routes, device = await ip("route", "get", first.vtep), device_with_address(facts.address)
         if device is None:
-            return error(problem, f"give this host its underlay address, {facts.address}")
+            return Finding(faults.PROBE_NO_ADDRESS(hosts=hosts, address=facts.address))
         if not routes:
-            return error(f"{problem}; this host has no route to {first.vtep}", f"add one by {device}")
+            return Finding(faults.PROBE_NO_ROUTE(hosts=hosts, address=first.vtep, device=device))
         if (other := routes[0].get("dev")) != device:
-            remedy = f"give {other} other addresses, or route {first.vtep} by {device}"
-            return error(f"{problem}; the route to {first.vtep} uses device {other}", remedy)
+            return Finding(faults.PROBE_DIVERTED(hosts=hosts, address=first.vtep, device=device, other=other))
     offered = [Tunnel(each, first.port(each)) for each in first.transports]
     ports = ", ".join(str(of_tunnel(each)) for each in offered)
-    remedy = f"allow {ports} in both directions; if its agent or link is down, {there}"
-    return await _dropped(facts, problem, remedy, *offered)
+    return await _dropped(facts, faults.PROBE_LOST(hosts=hosts, ports=ports, host=first.name), *offered)
 
 
-async def _blockage(facts: Facts, tunnel: Tunnel, where: str) -> Finding:
-    problem = f"{tunnel} are dropped on the path {where}"
-    remedy = f"allow {of_tunnel(tunnel)} in all firewalls on that path"
+async def _blockage(facts: Facts, tunnel: Tunnel, path: str) -> Finding:
     if facts.is_encrypted:  # Only the firewalls of the two hosts see inside the mesh.
-        remedy = f"on both hosts run: {firewall.OPEN}"
+        fault = faults.DROPPED_IN_MESH(tunnels=tunnel, path=path)
+    else:
+        fault = faults.TUNNELS_DROPPED(tunnels=tunnel, path=path, port=of_tunnel(tunnel))
     networks = _tunnelled(facts)
-    if networks and not any(each.transport is tunnel.transport for each in networks):
-        found = await _dropped(facts, f"{problem}, but no network uses them", remedy, tunnel)
-        return warning(found.problem, f"leave {tunnel.transport} out of option transports, or {found.remedy}")
-    return await _dropped(facts, problem, remedy, tunnel)
+    if not networks or any(network.transport is tunnel.transport for network in networks):
+        return await _dropped(facts, fault, tunnel)
+    opening = (await _dropped(facts, fault, tunnel)).remedy
+    return Finding(
+        faults.UNUSED_DROPPED(tunnels=tunnel, path=path, transport=tunnel.transport, opening=opening)
+    )
 
 
-async def _dropped(facts: Facts, problem: str, remedy: str, *tunnels: Tunnel) -> Finding:
+async def _dropped(facts: Facts, fault: Fault, *tunnels: Tunnel) -> Finding:
     """The userspace datapath takes its tunnels before this host's firewall sees them."""
     if facts.is_userspace():
-        return error(problem, remedy)
-    return await firewall.lost_between_hosts(facts, problem, remedy, *map(of_tunnel, tunnels))
+        return Finding(fault)
+    return await firewall.lost_between_hosts(facts, fault, *map(of_tunnel, tunnels))
 
 
 def _missing_transports(facts: Facts) -> Iterator[Finding]:
@@ -180,19 +175,16 @@ def _missing_transports(facts: Facts) -> Iterator[Finding]:
         using = [each.name for each in _tunnelled(facts) if each.transport is transport]
         lacking = [each.name for each in facts.living.values() if transport not in each.transports]
         if using and lacking:
-            problem = (
-                f"{_named(lacking)} can't reach {some('network', using)}, whose transport is {transport}"
+            fault = faults.TRANSPORT_MISSING(
+                hosts=_named(lacking), networks=some("network", using), transport=transport
             )
-            yield warning(problem, f"add {transport} to option transports there")
+            yield Finding(fault)
 
 
 def _other_families(facts: Facts) -> Iterator[Finding]:
     by_v6 = [each.name for each in facts.living.values() if each.vtep_is_v6]
     if 0 < len(by_v6) < len(facts.living):
-        problem = (
-            f"the underlay of {_named(by_v6)} is IPv6 and that of the others IPv4, so no tunnel joins them"
-        )
-        yield error(problem, "give all hosts an underlay_address of one family")
+        yield Finding(faults.UNDERLAY_FAMILIES(hosts=_named(by_v6)))
 
 
 def _small_hosts(facts: Facts) -> Iterator[Finding]:
@@ -203,13 +195,9 @@ def _small_hosts(facts: Facts) -> Iterator[Finding]:
     names = _named([each.name for each in small])
     fixed = [each for each in _tunnelled(facts) if not each.is_direct]
     if cut := [each.name for each in fixed if (each.mtu_bytes or 0) > small[0].room_bytes(each.transport)]:
-        problem = f"the MTU of {some('network', cut)} is more than the underlay of {names} carries"
-        yield warning(problem, "raise the underlay's MTU, or 'plait network set --mtu' a lower one")
+        yield Finding(faults.NETWORK_MTU_TOO_LARGE(networks=some("network", cut), hosts=names))
     if least < most and any(each.mtu_bytes is None for each in fixed):
-        problem = f"the underlay of {names} has an MTU of {least} and others have {most}, so networks shrink"
-        yield warning(
-            problem, f"set it to {most} and restart the agent, or 'plait network set --mtu' for each"
-        )
+        yield Finding(faults.UNDERLAY_MTUS_DIFFER(hosts=names, least=least, most=most))
 
 
 def _small_for_ipv6(facts: Facts) -> Iterator[Finding]:
@@ -218,7 +206,7 @@ def _small_for_ipv6(facts: Facts) -> Iterator[Finding]:
     with_v6 = {each.network for each in facts.cluster.subnets if each.version == 6}
     for network in facts.cluster.networks:
         if network.id in with_v6 and (found := too_small_for_ipv6(network, facts.living.values())):
-            yield error(*found)
+            yield Finding(faults.MTU_BELOW_IPV6.quoting(Message(*found)))
 
 
 def _mtu_bytes(facts: Facts) -> int:

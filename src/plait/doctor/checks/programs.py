@@ -7,7 +7,8 @@ from pathlib import Path
 from plait.cluster import docker
 from plait.cluster.files import of_store
 from plait.cluster.services import MachineError
-from plait.doctor.facts import Facts, Results, warning
+from plait.doctor import faults
+from plait.doctor.facts import Facts, Finding, Results
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import version_of
 from plait.net import dockerd, links
@@ -32,12 +33,10 @@ async def forwarding(facts: Facts) -> Results:
     for source in (each for each in map(source_towards, ANY_HOST) if each and "%" not in each):
         packet = Packet("tcp", _HTTPS, DEVICE, version=version_of(source))
         for drop in forward_drops(tables, packet, device_with_address(source) or ""):
-            yield warning(
-                f"this host's firewall has '{drop.rule}' ({drop.table.tool}, table {drop.table.name}), "
-                "which keeps endpoints from the outside",
-                f"accept packets from and to {DEVICE} before that rule; a running agent does so outside of "
-                "Docker's chains",
+            fault = faults.FIREWALL_DROPS_EGRESS(
+                rule=drop.rule, tool=drop.table.tool, table=drop.table.name, device=DEVICE
             )
+            yield Finding(fault)
 
 
 async def docker_dns(facts: Facts) -> Results:
@@ -52,18 +51,16 @@ async def docker_dns(facts: Facts) -> Results:
     yield str(file)
     if docker.keeps_resolver():
         return
-    problem = "Docker's containers can't resolve those of other hosts, because dockerd"
     found = None
     with suppress(MachineError, FileNotFoundError):  # Without a readable file, there is no evidence.
         if LINK_LOCAL_V4 not in (*daemon.values("--dns"), *docker.Configuration(file).servers()):
             remedy = f"plait docker setup{'' if file == docker.FILE else f' --file {file}'}"
-            found = warning(
-                f"{problem} lacks Plait's resolver in {file}", docker.NO_SNAP if daemon.is_snap else remedy
+            fault = faults.DOCKER_LACKS_RESOLVER(
+                file=file, docker_setup=docker.NO_SNAP if daemon.is_snap else remedy
             )
+            found = Finding(fault)
         elif daemon.started_at < record_file(file).stat().st_mtime:
-            found = warning(
-                f"{problem} has started before it got Plait's resolver", "systemctl restart docker"
-            )
+            found = Finding(faults.DOCKER_NOT_RESTARTED())
     # The containers of a moved Compose project name the resolver themselves.
     if found is not None and await to_thread(docker.needs_resolver):
         yield found

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from plait.agent.api.calls import NoAgent
-from plait.doctor.facts import Facts, Results, Skipped, error, error_of, ip, output_of, warning
+from plait.doctor import faults
+from plait.doctor.facts import Facts, Finding, Results, Skipped, ip, output_of
 from plait.features.encryption.kernel import mesh_path
 from plait.model.tunnels import own_ports
 from plait.net import namespaces
@@ -32,30 +33,25 @@ async def underlay(facts: Facts) -> Results:
     """This host has its address, alone, on a device that tunnels can leave by."""
     address = facts.address
     if isinstance(address, Exception):
-        yield error_of(str(address))
+        yield Finding(faults.UNDERLAY_UNKNOWN.quoting(address))
         return
     if not facts.is_switch_local:
         yield f"{address}, on another machine"
         return
     device = device_with_address(address)
     if device is None:
-        yield error(f"no device has the underlay address {address}", "add it, or correct underlay_address")
+        yield Finding(faults.UNDERLAY_MISSING(address=address))
         return
     yield f"{address} on {device}"
     if isinstance(facts.vswitchd, Exception):
         raise Skipped("ovs-vswitchd gives no answer")  # Its bridges are down without it.
     links = {each["ifname"]: each for each in await ip("-details", "link", "show")}
     if device in links and "LOWER_UP" not in links[device]["flags"]:
-        yield error(f"{device} is down", f"ip link set {device} up, and check its cable")
+        yield Finding(faults.UNDERLAY_DOWN(device=device))
     elif device in links and facts.may_send and (rival := await _rival(address, links[device], links)):
-        problem = f"another machine has the underlay address {address}, too: its MAC is {rival}"
-        yield error(problem, "give one of them another address")
+        yield Finding(faults.UNDERLAY_DUPLICATE(address=address, mac=rival))
     for name in _second_receivers(links.get(device, {}), links) if ":" not in address else ():
-        command = "sysctl", "-w", f"net/ipv4/conf/{name}/rp_filter=1"
-        yield error(
-            f"the kernel receives the packets for {device} a second time on {name}, and may answer there",
-            f"{' '.join(command)}, also in the host's network configuration",
-        )
+        yield Finding(faults.UNDERLAY_RECEIVED_TWICE(device=device, nic=name))
     async for finding in _mesh(facts) if facts.is_encrypted else _tunnels_leave(facts, address, links):
         yield finding
 
@@ -80,48 +76,36 @@ async def udp_ports(facts: Facts) -> Results:
     for port in sorted(in_use(wanted)):
         holder = re.search(r'"(.+?)",pid=(\d+)', await output_of("ss", "-Hulpn", f"sport = :{port}"))
         program = f"{holder[1]} (pid {holder[2]})" if holder else "another program"
-        yield error(
-            f"{program} has UDP port {port}", f"end it, or choose another port (option {wanted[port]})"
-        )
+        yield Finding(faults.UDP_PORT_TAKEN(program=program, port=port, option=wanted[port]))
 
 
 async def _mesh(facts: Facts) -> Results:
     config = facts.config
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     if (route := mesh_path.rival(config.mesh, digest)) is not None:
-        problem = f"the route to {route.prefix} by {route.device} overlaps the mesh, {config.mesh}"
-        yield error(problem, "remove it, or choose another mesh_network on all hosts")
+        yield Finding(faults.MESH_OVERLAPPED(prefix=route.prefix, device=route.device, mesh=config.mesh))
 
 
 async def _tunnels_leave(facts: Facts, address: str, links: dict[str, dict[str, Any]]) -> Results:
     try:
         found = find_underlay(facts.need_database(), facts.need_bridge(), address)
     except UnderlayUnusable as refusal:
-        yield error_of(str(refusal))
+        yield Finding(faults.UNDERLAY_UNUSABLE.quoting(refusal))
         return
     here = facts.living.get(facts.config.host)
     if here is not None and here.vtep != address:
-        problem = f"other hosts know {here.name} at {here.vtep}, not at {address}"
-        yield error(problem, "if two hosts have that name, change option host; else restart the agent")
+        yield Finding(faults.UNDERLAY_CHANGED(host=here.name, known=here.vtep, address=address))
     elif here is not None and here.underlay_mtu_bytes != found.mtu_bytes:
-        problem = (
-            f"the underlay has an MTU of {found.mtu_bytes}, but other hosts know {here.underlay_mtu_bytes}"
-        )
-        yield error(problem, "undo the change, or systemctl restart plait-agent")
+        yield Finding(faults.UNDERLAY_MTU_CHANGED(mtu=found.mtu_bytes, known=here.underlay_mtu_bytes))
     nics = [links[name] for name in found.links if name in links]
     if nics and not any("LOWER_UP" in each["flags"] for each in nics):
         name = nics[0]["ifname"]
-        yield error(
-            f"{name}, the link of {found.device}, is down", f"ip link set {name} up, and check its cable"
-        )
+        yield Finding(faults.UNDERLAY_LINK_DOWN(nic=name, device=found.device))
     for name in (each["ifname"] for each in nics if _answers_arp(each, found)):
         command = "ip", "link", "set", name, "arp", "off"
         is_unused = not any(each["addr_info"] for each in await ip("-4", "address", "show", "dev", name))
-        yield warning(
-            f"{name} answers ARP for {address}, so other hosts may send their tunnels past {found.device}",
-            f"{' '.join(command)}, also in the host's network configuration",
-            partial(asyncio.to_thread, namespaces.run, *command) if is_unused else None,
-        )
+        fault = faults.UNDERLAY_ARP(nic=name, address=address, device=found.device)
+        yield Finding(fault, partial(asyncio.to_thread, namespaces.run, *command) if is_unused else None)
 
 
 def _second_receivers(bridge: dict[str, Any], links: dict[str, dict[str, Any]]) -> list[str]:

@@ -133,7 +133,7 @@ class Functions(NamedObjects[Function]):
         """Return the function with these members, and the compares that keep its new ports as they are."""
         if len(pairs) > MAX_MEMBERS:
             raise Invalid(
-                f"function {function.name!r} would have {len(pairs)} members: at most {MAX_MEMBERS}"
+                f"function {function.name!r} would have {len(pairs)} members", f"at most {MAX_MEMBERS}"
             )
         found = await names.resolve_all(
             self.store, Port, self.project, [ref for pair in pairs for ref in pair]
@@ -200,8 +200,8 @@ def _check_directions(chain: Chain, function: Function) -> None:
     """Raise Invalid if the port that a packet returns by would not identify its direction."""
     if not chain.is_one_way and any(each.ingress == each.egress for each in function.members):
         raise Invalid(
-            f"chain {chain.name!r} steers replies, but a member of function {function.name!r} has one port: "
-            "give it two"
+            f"chain {chain.name!r} steers replies, but a member of function {function.name!r} has one port",
+            "give it two",
         )
 
 
@@ -209,25 +209,25 @@ def _check_ports(function: Function, ports: Sequence[Port]) -> None:
     ids = [port.id for port in ports]
     for port in ports:
         if ids.count(port.id) > 1:
-            raise Invalid(f"port {port.name!r} is named twice: each member has two ports of its own")
+            raise Invalid(f"port {port.name!r} is named twice", "each member has two ports of its own")
         if function.controller is not None and (port.device is not None or port.parent is not None):
             raise Invalid(
-                f"port {port.name!r} has a device, but an application's ports attach to its bridge: choose "
-                "ports that have only a host"
+                f"port {port.name!r} has a device, but an application's ports attach to its bridge",
+                "choose ports that have only a host",
             )
     if function.controller is not None and function.mode is FunctionMode.ROUTER:
-        raise Invalid("an application is a bridge, not a router: leave out --mode or --controller")
+        raise Invalid("an application is a bridge, not a router", "leave out --mode or --controller")
 
 
 def _check_pair(ingress: Port, egress: Port, first: tuple[Port, Port], *, is_new: bool) -> None:
     """The ports of a member that moves to another host are apart for a moment."""
     if is_new and ingress.host != egress.host:
-        raise Invalid(f"ports {ingress.name!r} and {egress.name!r} are on two hosts: choose two of one")
+        raise Invalid(f"ports {ingress.name!r} and {egress.name!r} are on two hosts", "choose two of one")
     for port, like in zip((ingress, egress), first, strict=True):
         if port.network != like.network:
             raise Invalid(
-                f"ports {like.name!r} and {port.name!r} are in two networks: put the ingress ports of all "
-                "members in one, and likewise their egress ports"
+                f"ports {like.name!r} and {port.name!r} are in two networks",
+                "put the ingress ports of all members in one, and likewise their egress ports",
             )
 
 

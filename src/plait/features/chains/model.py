@@ -119,9 +119,9 @@ class Function(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "function")
         checks.name(self.project, "project")
         if len(self.members) > MAX_MEMBERS or not all(0 <= each.slot < MAX_MEMBERS for each in self.members):
-            raise Invalid(f"function {self.name!r} has {len(self.members)} members: at most {MAX_MEMBERS}")
+            raise Invalid(f"function {self.name!r} has {len(self.members)} members", f"at most {MAX_MEMBERS}")
         if self.probe_ms is not None and not MIN_INTERVAL_MS <= self.probe_ms <= MAX_PROBE_MS:
-            raise Invalid(f"a probe every {self.probe_ms} ms is out of range: choose 100 ms to 1 h")
+            raise Invalid(f"a probe every {self.probe_ms} ms is out of range", "choose 100 ms to 1 h")
         if self.controller is not None:
             controller(self.controller)
 
@@ -149,9 +149,11 @@ class PortRange(msgspec.Struct, frozen=True, gc=False):
 
     def __post_init__(self) -> None:
         if not self.protocol.has_ports:
-            raise Invalid(f"{self.protocol} has no ports: choose tcp, udp or sctp")
+            raise Invalid(f"{self.protocol} has no ports", "choose tcp, udp or sctp")
         if not 0 <= self.first <= self.last <= 65535:
-            raise Invalid(f"ports {self.first}-{self.last} are not a range: choose FIRST-LAST within 0-65535")
+            raise Invalid(
+                f"ports {self.first}-{self.last} are not a range", "choose FIRST-LAST within 0-65535"
+            )
 
     def __str__(self) -> str:
         last = "" if self.last == self.first else f"-{self.last}"
@@ -183,7 +185,7 @@ class Classifier(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     def __post_init__(self) -> None:
         for prefix in filter(None, (self.source_prefix, self.target_prefix)):
             if checks.prefix(prefix).version != self.version:
-                raise Invalid(f"prefix {prefix} is not of IPv{self.version}: choose the other IP version")
+                raise Invalid(f"prefix {prefix} is not of IPv{self.version}", "choose the other IP version")
         for ports in filter(None, (self.source_ports, self.target_ports)):
             PortRange(self.protocol, *ports)
 
@@ -231,9 +233,9 @@ class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
         checks.name(self.project, "project")
         by_groups = self.classifiers is None
         if not by_groups and (self.groups or self.ports):
-            raise Invalid(f"chain {self.name!r} has classifiers: leave out security groups and ports")
+            raise Invalid(f"chain {self.name!r} has classifiers", "leave out security groups and ports")
         if not self.is_one_way and any(each.target is None for each in self.classifiers or ()):
-            raise Invalid(f"chain {self.name!r} steers replies: name each classifier's destination port")
+            raise Invalid(f"chain {self.name!r} steers replies", "name each classifier's destination port")
         for what, some, least, most in (
             ("source security groups", self.sources, int(by_groups), MAX_GROUPS),
             ("target security groups", self.targets, int(by_groups), MAX_GROUPS),
@@ -243,11 +245,11 @@ class Chain(ProjectObject, frozen=True, kw_only=True, gc=False):
             ("ranges of ports", self.ports, 0, MAX_PORT_RANGES),
         ):
             if not least <= len(some) <= most:
-                raise Invalid(f"chain {self.name!r} has {len(some)} {what}: choose {least} to {most}")
+                raise Invalid(f"chain {self.name!r} has {len(some)} {what}", f"choose {least} to {most}")
         if len(set(self.functions)) < len(self.functions):
-            raise Invalid(f"chain {self.name!r} passes a function twice: name each once")
+            raise Invalid(f"chain {self.name!r} passes a function twice", "name each once")
         if not 1 <= self.position <= MAX_POSITION:
-            raise Invalid(f"position {self.position} is out of range: choose 1 to {MAX_POSITION}")
+            raise Invalid(f"position {self.position} is out of range", f"choose 1 to {MAX_POSITION}")
 
     @property
     def groups(self) -> frozenset[str]:
@@ -316,7 +318,7 @@ def member_ports(text: str) -> tuple[str, str]:
     """Parse `INGRESS:EGRESS` into the names of two ports. Raises Invalid."""
     ingress, colon, egress = text.strip().partition(":")
     if not (ingress and colon and egress):
-        raise Invalid(f"member {text!r} is not a pair of ports: write it like fw-in:fw-out")
+        raise Invalid(f"member {text!r} is not a pair of ports", "write it like fw-in:fw-out")
     return checks.name(ingress, "port"), checks.name(egress, "port")
 
 
@@ -326,7 +328,7 @@ def controller(text: str) -> str:
     number = 0 if found is None else int(found[4] or _OPENFLOW_PORT)
     if found is None or not 1 <= number <= 65535:
         raise Invalid(
-            f"controller {text!r} is not an address: write it like tcp:192.0.2.7:6653 or ssl:[fd00::7]"
+            f"controller {text!r} is not an address", "write it like tcp:192.0.2.7:6653 or ssl:[fd00::7]"
         )
     address = spelling.address(found[2] or found[3], "controller")
     return f"{found[1]}:[{address}]:{number}" if address.version == 6 else f"{found[1]}:{address}:{number}"

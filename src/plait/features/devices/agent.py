@@ -50,7 +50,10 @@ _FAULT = "devices"
 
 UNSERVED = FaultKind("devices-unserved", "the host can't end the tunnels of devices", "read the agent's log")
 FIREWALLED = FaultKind(
-    "devices-firewalled", "the host's firewall drops the tunnels of devices", "open the port", is_warning=True
+    "devices-firewalled",
+    "the host's firewall drops the tunnels of devices",
+    "run 'plait cluster firewall' there",
+    is_warning=True,
 )
 
 

@@ -75,5 +75,5 @@ def private_key_in(text: str) -> str:
     """Return the private key of a client's file. Raises Invalid without quoting the file."""
     found = re.search(r"(?mi)^[ \t]*PrivateKey[ \t]*=[ \t]*([A-Za-z0-9+/]{43}=)", text)
     if found is None:
-        raise Invalid("the file of --key-from has no private key: name a configuration of the device")
+        raise Invalid("the file of --key-from has no private key", "name a configuration of the device")
     return found[1]

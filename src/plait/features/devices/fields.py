@@ -26,7 +26,7 @@ def moment(text: str) -> int:
     except (ValueError, OverflowError):
         at = -1
     if not 0 <= at <= LAST_EXPIRY:
-        raise Invalid(f"time {text!r} can't be read: write it like 2030-01-31 or 2030-01-31T18:00:00Z")
+        raise Invalid(f"time {text!r} can't be read", "write it like 2030-01-31 or 2030-01-31T18:00:00Z")
     return at
 
 
@@ -41,7 +41,7 @@ def expiry(text: str, now: float) -> int | None:
     except (Invalid, OverflowError):
         at = -1
     if not 0 <= at <= LAST_EXPIRY:
-        raise Invalid(f"expiry {text!r} can't be read: write it like 8h, 30d, 2030-01-31 or never")
+        raise Invalid(f"expiry {text!r} can't be read", "write it like 8h, 30d, 2030-01-31 or never")
     return at
 
 

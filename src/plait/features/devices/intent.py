@@ -195,10 +195,10 @@ class Devices(NamedObjects[Device]):
             both = f"networks {one.network.name!r} and {other.network.name!r}"
             pairs = [(a, b) for a, b in product(one.subnets, other.subnets) if a.version == b.version]
             if one is views[0] and not pairs:
-                raise Invalid(f"{both} have no IP version in common: add a second device for one of them")
+                raise Invalid(f"{both} have no IP version in common", "add a second device for one of them")
             for a, b in pairs:
                 if span(a.prefix).covers(span(b.prefix)) or span(b.prefix).covers(span(a.prefix)):
-                    raise Invalid(f"{both} overlap in {b.prefix}: add a second device for one of them")
+                    raise Invalid(f"{both} overlap in {b.prefix}", "add a second device for one of them")
         return [view.network for view in views[1:]]
 
     async def _set_networks(self, device: Device, others: Sequence[Network]) -> Device:

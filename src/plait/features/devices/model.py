@@ -132,7 +132,7 @@ def public_key(text: str) -> str:
             return text
     except Invalid:
         pass
-    raise Invalid("the public key is not 32 bytes in base64: 'wg pubkey' prints it")
+    raise Invalid("the public key is not 32 bytes in base64", "'wg pubkey' prints it")
 
 
 def split_endpoint(text: str) -> tuple[str, int | None]:
@@ -150,7 +150,7 @@ def split_endpoint(text: str) -> tuple[str, int | None]:
     except Invalid:
         pass
     raise Invalid(
-        f"endpoint {text!r} is not valid: write it like vpn.example.com, 192.0.2.11 or [2001:db8::1]:7953"
+        f"endpoint {text!r} is not valid", "write it like vpn.example.com, 192.0.2.11 or [2001:db8::1]:7953"
     )
 
 

@@ -29,8 +29,8 @@ def check_network(view: NetworkView) -> None:
     name = view.network.name
     if view.network.physical is not None:
         raise Invalid(
-            f"network {name!r} is external, so a device would reach machines outside of Plait: "
-            "choose another network"
+            f"network {name!r} is external, so a device would reach machines outside of Plait",
+            "choose another network",
         )
     if not view.subnets:
         remedy = f"'plait subnet create PREFIX --network {name}' creates one"

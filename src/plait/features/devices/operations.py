@@ -24,6 +24,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.topology import span
 from plait.model.view.lens import Lens
+from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, object_option, timeout_option
@@ -117,16 +118,16 @@ async def add(
     nothing is added.
     """
     if qr and "public_key" in settings:
-        raise click.UsageError("a QR code needs the private key: leave out --public-key or --qr")
+        raise UsageError("a QR code needs the private key", "leave out --public-key or --qr")
     if qr and not context.is_for_people:
-        raise click.UsageError(
-            f"--qr prints text for people: leave out --qr, or the output format {context.form}"
+        raise UsageError(
+            "--qr prints text for people", f"leave out --qr, or the output format {context.form}"
         )
     if qr and split_dns:
-        raise click.UsageError("the apps for phones have no split DNS: leave out --qr or --split-dns")
+        raise UsageError("the apps for phones have no split DNS", "leave out --qr or --split-dns")
     dns, read = _dns(no_dns, split_dns), _with_expiry(settings)
     if read.get("expires_at") is not None and read["expires_at"] <= time.time():
-        raise Invalid(f"expiry {settings['expires_at']!r} has passed: choose a later time")
+        raise Invalid(f"expiry {settings['expires_at']!r} has passed", "choose a later time")
     private_key = NO_KEY
     if "public_key" not in read:
         private_key, read["public_key"] = _key_pair()
@@ -164,7 +165,9 @@ async def config(
     """
     dns, found = _dns(no_dns, split_dns), await context.intent.devices.get(device)
     if key_from is not None and _key_pair(key_from)[1] != found.public_key:
-        raise Invalid(f"the file of --key-from is not that of device {found.name!r}: name its configuration")
+        raise Invalid(
+            f"the file of --key-from is not that of device {found.name!r}", "name its configuration"
+        )
     if host is not None and host not in found.hosts:
         raise NotFound(f"{host!r} is no host of device {found.name!r}", f"it has {', '.join(found.hosts)}")
     first = host or (await context.intent.ports.get(found.port)).host
@@ -187,7 +190,7 @@ async def set_(context: Context, device: str, settings: Settings) -> Result[Devi
     For another network, the client needs the new file of 'plait device config'.
     """
     if not settings:
-        raise click.UsageError("nothing to change: give --expires or another option")
+        raise UsageError("nothing to change", "give --expires or another option")
     return await DEVICES.named(context, await context.intent.devices.set(device, **_with_expiry(settings)))
 
 

@@ -53,6 +53,7 @@ from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
 from plait.model.direct import MESSAGE_PORT, ConnectionEnds, DirectConnection
 from plait.model.entities import LiveHost, Network
+from plait.model.messages import Message
 from plait.model.segments import DirectLink
 from plait.model.view.direct import conflicts
 from plait.model.view.lens import Lens
@@ -143,11 +144,15 @@ class LinkPresence(ConnectionPart):
             others = (other for name, other in conflicts(list(view.all(LiveHost))) if name == view.host)
             if (other := next(others, None)) is None:
                 return f"waiting for the uplink to {link.physical!r}, and for this host's record"
-            return f"host {other!r} has addresses of direct_ranges, so tunnels are used: choose other ranges"
+            return Message(
+                f"host {other!r} has addresses of direct_ranges, so tunnels are used", "choose other ranges"
+            )
         known = dict(here.direct.gateway_macs)
         silent = [each.gateway for each in link.ranges if each.gateway and each.gateway not in known]
         if silent:
-            return f"gateway {silent[0]} does not answer on {link.physical!r}: check option direct_gateways"
+            return Message(
+                f"gateway {silent[0]} does not answer on {link.physical!r}", "check option direct_gateways"
+            )
         return ""
 
 

@@ -51,6 +51,7 @@ from plait.model.checks import Invalid
 from plait.model.domains import with_public_addresses
 from plait.model.entities import LiveHost
 from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
+from plait.model.messages import Message
 from plait.net import links, netlink, nftables, own_addresses, wireguard
 from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
@@ -148,7 +149,7 @@ class Mesh(UnderlayPart):
         try:
             await self._arrange(self._path)
         except UNUSABLE as error:
-            self._report(str(error))
+            self._report(Message.quoting(error))
             raise SwitchMisconfigured(f"the WireGuard mesh can't be set up: {error}") from None
 
     async def _arrange(self, path: MeshPath) -> None:
@@ -349,7 +350,7 @@ class Mesh(UnderlayPart):
                     reason=reason,
                 )
                 remedy = "check that ovs-vswitchd runs, and that option ovs_rundir is its folder"
-                self._engine.components.set("mesh route", f"{reason}: {remedy}")
+                self._engine.components.set("mesh route", Message(reason, remedy))
             if reason is not None:
                 self._engine.components.set("mesh route", "ok")
             await asyncio.sleep(CHECK_EVERY_S)
@@ -370,7 +371,7 @@ class Mesh(UnderlayPart):
                 except (*UNUSABLE, *SwitchTrouble) as error:
                     if retry.is_new(reason := str(error)):
                         log.warning("the mesh can't be as it should, trying again", reason=reason)
-                    self._report(reason)
+                    self._report(Message.quoting(error))
                     await retry.pause()
 
     def _look_at_guards(self, changes: socket.socket) -> None:
@@ -440,7 +441,7 @@ class Mesh(UnderlayPart):
                     break
                 except (StoreError, IntentError, Invalid, OSError) as error:
                     if not isinstance(error, StoreError):
-                        self._name_problem = str(error)
+                        self._name_problem = Message.quoting(error)
                         self._wake.set()
             self._name_problem = ""
             if here.address != self.address:
@@ -550,7 +551,7 @@ def _diversion(path: MeshPath) -> str:
     """Return the problem of a host whose routing rules override the mesh's route; "" without one."""
     if mesh_path.has_route(path):
         return ""
-    return (
-        f"another route or rule of this host takes the packets to {path.network}, so they are dropped: "
-        f"ip rule add to {path.network} lookup main priority 100"
+    return Message(
+        f"another route or rule of this host takes the packets to {path.network}, so they are dropped",
+        f"ip rule add to {path.network} lookup main priority 100",
     )

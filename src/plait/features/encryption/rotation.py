@@ -37,6 +37,7 @@ from plait.features.encryption.questions import DETOUR, Questions
 from plait.intent.errors import some
 from plait.model.entities import LiveHost
 from plait.model.mesh import KEY_COMPONENT, KEY_LASTS_S, QUESTIONS_PORT, KeyRequest, MeshHost
+from plait.model.messages import Message
 from plait.net import wireguard
 from plait.net.threads import to_its_end
 from plait.net.wireguard import DeviceState, Peer
@@ -133,10 +134,12 @@ class Rotation:
         await self._detours.take_round(installed, living, is_wanted=is_changing)
         by_force = f"or accept lost packets there: plait host rotate-key {here.name} --force"
         if in_the_way and (is_due or is_changing):
-            return f"the key waits for {some('host', in_the_way)} with an older agent: upgrade, {by_force}"
+            return Message(
+                f"the key waits for {some('host', in_the_way)} with an older agent", f"upgrade, {by_force}"
+            )
         if is_changing and (awaited := self._advance(installed, living - set(older), is_forced=is_forced)):
             way_out = f"start the agent, let UDP port {QUESTIONS_PORT} pass on the devices wg-*, {by_force}"
-            return f"the key waits for {some('host', awaited)}: {way_out}"
+            return Message(f"the key waits for {some('host', awaited)}", way_out)
         return ""
 
     def _advance(self, installed: InstalledMesh, hosts: Set[str], *, is_forced: bool) -> list[str]:

@@ -20,7 +20,6 @@ from plait.features.forward.target import Target, resolve
 from plait.intent.errors import IntentError
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.faults import split_message
 from plait.net import sockets
 from plait.net.source_address import source_towards
 from plait.store.api import Put, Store
@@ -57,8 +56,7 @@ async def connect(store: Store, target: Target, *, caller: str, is_check: bool =
         except Broken as error:
             raise IntentError(str(error), "see 'plait status'") from None
         if kind != READY:
-            problem, remedy = split_message(text_of(payload))
-            raise IntentError(problem, remedy or "connect again")
+            raise IntentError(text_of(payload) or "the agent has closed the connection", "")
         on_failure.pop_all()
     return channel
 

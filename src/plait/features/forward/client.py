@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from urllib.parse import urlencode
 
-import click
 from wsproto import ConnectionType, WSConnection, events
 from wsproto.utilities import ProtocolError
 
 from plait.cli.remote import client
 from plait.features.forward.relay import MAX_PAYLOAD_BYTES, SILENCE_S, Broken, Channel, text_of
 from plait.features.forward.spec import PATH, ForwardSpec
+from plait.operations.errors import CommandError
 
 
 class ApiConnector:
@@ -28,7 +28,7 @@ class ApiConnector:
             try:
                 return text_of((await channel.receive())[1])
             except Broken as error:
-                raise click.ClickException(f"{error}: try again") from None
+                raise CommandError(error, "try again") from None
 
     @asynccontextmanager
     async def connect(self, spec: ForwardSpec, **fields: str) -> AsyncIterator[Channel]:

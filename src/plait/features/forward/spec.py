@@ -29,12 +29,12 @@ def parse(text: str) -> ForwardSpec:
     """Raises Invalid."""
     found = _FORM.fullmatch(text.strip())
     if found is None or not text.strip().isprintable():
-        raise Invalid(f"{text!r} is no target with a port: write it like {_EXAMPLES}")
+        raise Invalid(f"{text!r} is no target with a port", f"write it like {_EXAMPLES}")
     number = tcp_port(found["number"].lower().removesuffix("/tcp"))
     if found["local"] is None:
         local = number
     elif not re.fullmatch("[0-9]*", found["local"]):
-        raise Invalid(f"{text!r} has no local port before its target: write it like {_EXAMPLES}")
+        raise Invalid(f"{text!r} has no local port before its target", f"write it like {_EXAMPLES}")
     else:
         local = tcp_port(found["local"]) if found["local"].strip("0") else 0
     is_loopback = (found["address"] or "localhost").lower() == "localhost"
@@ -45,5 +45,5 @@ def parse(text: str) -> ForwardSpec:
 def tcp_port(text: str) -> int:
     """Raises Invalid."""
     if not re.fullmatch("[0-9]{1,5}", text) or not 1 <= int(text) <= 65535:
-        raise Invalid(f"{text[:60]!r} is no TCP port: write a number from 1 to 65535")
+        raise Invalid(f"{text[:60]!r} is no TCP port", "write a number from 1 to 65535")
     return int(text)

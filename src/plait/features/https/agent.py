@@ -27,6 +27,7 @@ from plait.features.https.settings import (
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.plugging import read_call
 from plait.model.entities import LiveHost
+from plait.model.messages import Message
 from plait.net.files import write_secret
 from plait.net.namespaces import NamespaceUnusable
 from plait.retry import Retry
@@ -79,7 +80,7 @@ class ProxyCalls(Part):
             await self._remove_leftovers()
             await self._is_enabled.wait()
         except (OSError, msgspec.DecodeError) as error:
-            problem = f"{self._file} can't be read ({error}): run 'plait proxy setup' again"
+            problem = Message(f"{self._file} can't be read ({error})", "run 'plait proxy setup' again")
             self._driver.engine.components.set(COMPONENT, problem)
             await self._is_enabled.wait()
         await self._loaded().run(self._settings)

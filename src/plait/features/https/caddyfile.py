@@ -28,7 +28,7 @@ def translate(text: str, name: str) -> CustomSite:
                 with suppress(ValueError, KeyError, TypeError):
                     reason = json.loads(reason)["msg"]
                 raise Invalid(
-                    f"Caddy refuses {name} ({printable(reason)}): write only the inside of a site block"
+                    f"Caddy refuses {name} ({printable(reason)})", "write only the inside of a site block"
                 )
             return done.stdout
 
@@ -37,8 +37,8 @@ def translate(text: str, name: str) -> CustomSite:
         parts = {*adapted, *adapted["apps"], *server} - {"apps", "http", "listen", "routes", "errors"}
         if parts or others or server["listen"] != [":443"]:
             raise Invalid(
-                f"{name} configures more than the requests of one site: leave out tls, log and bind, "
-                "for which 'plait proxy setup' has options"
+                f"{name} configures more than the requests of one site",
+                "leave out tls, log and bind, for which 'plait proxy setup' has options",
             )
         run("validate")
     return CustomSite(text, server.get("routes", []), server.get("errors", {}).get("routes", []))

@@ -51,9 +51,9 @@ def parse(text: str) -> dict[str, int | None]:
         port = int(item["port"]) if item["port"] else None
         checks.in_range(port, 1, 65535, "port")
         if found.setdefault(name, port) != port:
-            raise Invalid(f"label plait.http has {name} with two ports: name it once")
+            raise Invalid(f"label plait.http has {name} with two ports", "name it once")
     if not found:
-        raise Invalid("label plait.http is empty: write it like shop.example.com or shop.example.com:8080")
+        raise Invalid("label plait.http is empty", "write it like shop.example.com or shop.example.com:8080")
     checks.at_most(MAX_NAMES, found, "host names", "label plait.http")
     return found
 
@@ -63,13 +63,13 @@ def parse_options(labels: Mapping[str, str]) -> RouteOptions:
 
     def listed(option: str, read: Callable[[str], str]) -> tuple[str, ...]:
         if (text := labels.get(f"{_LABEL}.{option}")) is not None and not _words(text):
-            raise Invalid(f"label {_LABEL}.{option} is empty: give it a value, or leave it out")
+            raise Invalid(f"label {_LABEL}.{option} is empty", "give it a value, or leave it out")
         return tuple(dict.fromkeys(map(read, _words(text or ""))))
 
     def chosen(option: str, choices: Mapping[str, T], default: str) -> T:
         if (text := labels.get(f"{_LABEL}.{option}", default).strip().lower()) not in choices:
             raise Invalid(
-                f"label {_LABEL}.{option} can't be {text[:80]!r}: choose one of {', '.join(choices)}"
+                f"label {_LABEL}.{option} can't be {text[:80]!r}", f"choose one of {', '.join(choices)}"
             )
         return choices[text]
 
@@ -87,8 +87,8 @@ def container_port(name: str, exposed: Sequence[int]) -> int:
     """Return the port for a name without one: the only one that the image exposes, or 80. Raises Invalid."""
     if len(exposed) > 1 and HTTP_PORT not in exposed:
         raise Invalid(
-            f"its image exposes the ports {', '.join(map(str, exposed))}: "
-            f"choose one, like plait.http={f':{exposed[0]}'.join(syntax.split_name(name))}"
+            f"its image exposes the ports {', '.join(map(str, exposed))}",
+            f"choose one, like plait.http={f':{exposed[0]}'.join(syntax.split_name(name))}",
         )
     return exposed[0] if len(exposed) == 1 else HTTP_PORT
 

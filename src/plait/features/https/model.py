@@ -59,9 +59,9 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
             checks.at_most(most, texts, what, "a route")
             for text in texts:
                 if parse(text) != text:
-                    raise Invalid(f"{text!r} has another spelling: write {parse(text)}")
+                    raise Invalid(f"{text!r} has another spelling", f"write {parse(text)}")
         if len(set(self.user_names)) < len(self.users):
-            raise Invalid(f"the users {', '.join(self.user_names)} repeat a name: give each one password")
+            raise Invalid(f"the users {', '.join(self.user_names)} repeat a name", "give each one password")
 
     @property
     def user_names(self) -> list[str]:
@@ -118,12 +118,12 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
             checks.name(each, "id")
         # No record may have a placeholder or a wildcard for Caddy. Other projects see the id as the name.
         if self.name != self.id and (spelt := syntax.route_name(self.name)) != self.name:
-            raise Invalid(f"host name {self.name!r} has another spelling: write {spelt}")
+            raise Invalid(f"host name {self.name!r} has another spelling", f"write {spelt}")
         for number in (self.port, *dict(self.other_ports).values()):
             checks.in_range(number, 1, 65535, "port")
         if self.host in self.claimed_redirects:
             raise Invalid(
-                f"{self.host} would redirect to itself: name another host name, like www.{self.host}"
+                f"{self.host} would redirect to itself", f"name another host name, like www.{self.host}"
             )
 
     @property
@@ -194,7 +194,7 @@ def port_of(service: Service, number: int | None) -> int:
     chosen = number or (numbers[0] if len(numbers) == 1 else HTTP_PORT)
     if chosen not in numbers:
         remedy = f"choose one of {', '.join(map(str, numbers))}" if numbers else "give it one"
-        raise Invalid(f"service {service.name!r} has no TCP port {chosen} for HTTP: {remedy}")
+        raise Invalid(f"service {service.name!r} has no TCP port {chosen} for HTTP", remedy)
     return chosen
 
 

@@ -10,6 +10,7 @@ from plait.features.https import commands
 from plait.features.https.fields import HttpRouteFields, HttpRouteRow, route_rows
 from plait.features.https.model import HttpRoute
 from plait.features.https.states import proxies
+from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
@@ -55,7 +56,7 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Http
 async def set_(context: Context, route: str, settings: Settings) -> Result[HttpRouteRow]:
     """Change a route; requests that are under way are completed."""
     if not settings:
-        raise click.UsageError("nothing to change: give --service or another option")
+        raise UsageError("nothing to change", "give --service or another option")
     return await ROUTES.named(context, await context.intent.http_routes.set(route, **settings))
 
 

@@ -30,18 +30,18 @@ def host_name(text: str) -> str:
     shown = f"host name {text[:80]!r}"
     if "/" in name or ":" in name:
         raise Invalid(
-            f"{shown} is more than a name: write it like shop.example.com, without a port or a path"
+            f"{shown} is more than a name", "write it like shop.example.com, without a port or a path"
         )
     if name.startswith("*."):
-        raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove: list each name")
+        raise Invalid(f"{shown} is a wildcard, which no HTTP challenge can prove", "list each name")
     if not name.isascii():
         name = punycode(name)
     if len(name) > MAX_NAME:
-        raise Invalid(f"{shown} has {len(name)} characters: {MAX_NAME} is the most")
+        raise Invalid(f"{shown} has {len(name)} characters", f"{MAX_NAME} is the most")
     if (longest := max(map(len, name.split(".")))) > _MAX_LABEL:
-        raise Invalid(f"{shown} has a part of {longest} characters: {_MAX_LABEL} is the most between dots")
+        raise Invalid(f"{shown} has a part of {longest} characters", f"{_MAX_LABEL} is the most between dots")
     if not _HOST_NAME.fullmatch(name):
-        raise Invalid(f"{shown} can't have a certificate: write a DNS name like shop.example.com")
+        raise Invalid(f"{shown} can't have a certificate", "write a DNS name like shop.example.com")
     return name
 
 
@@ -51,7 +51,7 @@ def route_name(text: str) -> str:
     path = f"/{path}".lower().removesuffix("/*").rstrip("/")
     if path and (len(path) > _MAX_PATH or not _PATH.fullmatch(path)):
         raise Invalid(
-            f"path {path[:80]!r} can't be routed: write it like /api/v1, of up to {_MAX_PATH} characters"
+            f"path {path[:80]!r} can't be routed", f"write it like /api/v1, of up to {_MAX_PATH} characters"
         )
     return host_name(host) + path
 
@@ -71,14 +71,16 @@ def client(text: str) -> str:
             return str(checks.prefix(text if "/" in text else f"{text}/{128 if ':' in text else 32}"))
     except Invalid:
         pass
-    raise Invalid(f"clients {text[:80]!r} can't be read: write 192.0.2.7, 192.0.2.0/24, {DEVICES} or {ALL}")
+    raise Invalid(
+        f"clients {text[:80]!r} can't be read", f"write 192.0.2.7, 192.0.2.0/24, {DEVICES} or {ALL}"
+    )
 
 
 def user(text: str) -> str:
     """Return NAME:HASH. The error does not quote the text, which may be a password."""
     if not _USER.fullmatch(text := text.strip()):
         raise Invalid(
-            "a user is not NAME:HASH with a bcrypt hash of cost 4 to 14: 'caddy hash-password' prints one, "
-            "and a Compose file needs $$ for each $"
+            "a user is not NAME:HASH with a bcrypt hash of cost 4 to 14",
+            "'caddy hash-password' prints one, and a Compose file needs $$ for each $",
         )
     return text

@@ -20,12 +20,12 @@ def _base64(text: str) -> str:
     try:
         return b64encode(b64decode("".join(text.split()), validate=True)).decode()
     except ValueError:
-        raise Invalid("the text is not Base64: encode the data by base64(1)") from None
+        raise Invalid("the text is not Base64", "encode the data by base64(1)") from None
 
 
 def _ssh_key(text: str) -> str:
     if len(_KEY_DATA.findall(text)) > 1:
-        raise Invalid("these are several keys: begin each with '- ', on a line of its own")
+        raise Invalid("these are several keys", "begin each with '- ', on a line of its own")
     return ssh_key(text.rstrip("\n"))
 
 
@@ -71,7 +71,7 @@ class MetadataFields(AnnexFields):
 
     def _settings(self) -> MetadataSettings:
         if self.user_data and self.user_data_base64:
-            raise Invalid("metadata has both user-data and user-data-base64: leave one out")
+            raise Invalid("metadata has both user-data and user-data-base64", "leave one out")
         data = self.user_data.encode() or b64decode(self.user_data_base64)
         return {
             "user_data": data,

@@ -35,19 +35,19 @@ class Metadata(PortAnnex, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         if len(self.user_data) > MAX_USER_DATA_BYTES:
             raise Invalid(
-                f"user data has more than {MAX_USER_DATA_BYTES} bytes: compress it with gzip, or have it "
-                "fetch the rest by '#include URL'"
+                f"user data has more than {MAX_USER_DATA_BYTES} bytes",
+                "compress it with gzip, or have it fetch the rest by '#include URL'",
             )
         if len(self.ssh_keys) > MAX_SSH_KEYS:
             raise Invalid(
-                f"{len(self.ssh_keys)} SSH keys are too many for one port: {MAX_SSH_KEYS} is the most"
+                f"{len(self.ssh_keys)} SSH keys are too many for one port", f"{MAX_SSH_KEYS} is the most"
             )
         for key in self.ssh_keys:
             ssh_key(key)
         for value, what in ((self.instance, "instance id"), (self.tenant, "tenant id")):
             if value is not None and not _FOREIGN_ID.fullmatch(value):
                 way_out = "use 1 to 255 letters, digits, '.', ':', '_' or '-'"
-                raise Invalid(f"{what} {value!r} is not valid: {way_out}")
+                raise Invalid(f"{what} {value!r} is not valid", way_out)
 
     def digested(self) -> Self:
         import hashlib  # It loads OpenSSL, which takes 5 ms that a listing does not need.
@@ -68,5 +68,5 @@ def ssh_key(value: str) -> str:
     """Return a public key as it is. Raises Invalid."""
     if len(value) > MAX_SSH_KEY_CHARACTERS or not value.isprintable() or not _SSH_KEY.fullmatch(value):
         shown = value if len(value) <= 40 else f"{value[:40]}…"
-        raise Invalid(f"{shown!r} is not a public SSH key: write it like 'ssh-ed25519 AAAA… name'")
+        raise Invalid(f"{shown!r} is not a public SSH key", "write it like 'ssh-ed25519 AAAA… name'")
     return value

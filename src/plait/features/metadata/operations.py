@@ -13,6 +13,7 @@ from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata, Metadat
 from plait.fields.table import NamedRow
 from plait.input_file import read_text
 from plait.intent import Intent
+from plait.operations.errors import UsageError
 from plait.operations.objects import Settings, replaces_lists
 from plait.operations.operation import Context, Operations, Work, names_of
 from plait.operations.parameters import File, FileContent
@@ -39,8 +40,8 @@ class UserData(FileContent):
     def parse(self, files: Sequence[File]) -> bytes:
         name, content = files[0]
         if not content:
-            raise click.UsageError(
-                f"user data {name!r} is empty: 'plait metadata unset' removes a port's user data"
+            raise UsageError(
+                f"user data {name!r} is empty", "'plait metadata unset' removes a port's user data"
             )
         return content
 
@@ -56,14 +57,14 @@ class SshKeys(FileContent):
         except OSError as error:
             raise click.UsageError(f"SSH key file {value!r} can't be read: {error.strerror}") from None
         except UnicodeDecodeError:
-            raise click.UsageError(
-                f"SSH key file {value!r} is not text: name the one that ends with .pub"
+            raise UsageError(
+                f"SSH key file {value!r} is not text", "name the one that ends with .pub"
             ) from None
 
     def parse(self, files: Sequence[File]) -> list[str]:
         name, text = files[0].name, files[0].content.decode(errors="replace")
         if "PRIVATE KEY-----" in text:
-            raise click.UsageError(f"{name!r} is a private key, which must not be shared: name {name}.pub")
+            raise UsageError(f"{name!r} is a private key, which must not be shared", f"name {name}.pub")
         lines = [line.strip() for line in text.splitlines()]
         keys = [ssh_key(line) for line in lines if line and not line.startswith("#")]
         if not keys:

@@ -45,12 +45,13 @@ class MetadataOptions(FeatureOptions):
                 raise ConfigError(f"option metadata_addresses: {error}") from None
             if asked.is_multicast or asked.is_unspecified or asked.is_loopback:
                 raise ConfigError(
-                    f"option metadata_addresses: guests can't connect to {address}: choose a unicast address"
+                    f"option metadata_addresses: guests can't connect to {address}",
+                    "choose a unicast address",
                 )
         if self.metadata_proxy is not None and not _is_url_of_server(self.metadata_proxy):
             raise ConfigError(
-                f"option metadata_proxy = {self.metadata_proxy!r} is not a server's URL: write it like "
-                "http://nova:8775"
+                f"option metadata_proxy = {self.metadata_proxy!r} is not a server's URL",
+                "write it like http://nova:8775",
             )
 
 

@@ -35,6 +35,7 @@ from plait.features.port_limits.throttling import CROWDED, FLOODING, dropped_by_
 from plait.flows import punt
 from plait.intent.commit.allocation import address_usage
 from plait.model.entities import LiveHost, Network, Port, PortState
+from plait.model.messages import Message
 from plait.model.view.records import Attachment, PeerPorts, PeerStates, Throttle
 from plait.model.view.view import METER
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
@@ -116,7 +117,9 @@ class MetricsServer(Part):
             except OSError as error:
                 reason = os.strerror(error.errno) if error.errno else str(error)
                 self._on_state(
-                    f"port {port} of {host} can't be opened ({reason}): change option metrics_listen"
+                    Message(
+                        f"port {port} of {host} can't be opened ({reason})", "change option metrics_listen"
+                    )
                 )
         self._on_state("ok")
         try:

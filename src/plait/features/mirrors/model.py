@@ -62,13 +62,13 @@ class _MirrorSettings(Entity, frozen=True, kw_only=True, gc=False):
     def __post_init__(self) -> None:
         checks.name(self.project, "project")
         if not 1 <= self.vni <= MAX_VNI:
-            raise Invalid(f"VNI {self.vni} is out of range: choose 1 to {MAX_VNI}, or leave it out")
+            raise Invalid(f"VNI {self.vni} is out of range", f"choose 1 to {MAX_VNI}, or leave it out")
         if self.target is not None and self.collector is not None:
             raise Invalid(
-                "a mirror sends copies to a port or to a collector: choose one, or create two mirrors"
+                "a mirror sends copies to a port or to a collector", "choose one, or create two mirrors"
             )
         if self.target in self.sources:
-            raise Invalid("the target of a mirror can't be one of its sources: choose another port")
+            raise Invalid("the target of a mirror can't be one of its sources", "choose another port")
         if self.collector is not None:
             collector(self.collector)
 
@@ -109,10 +109,10 @@ class Mirror(_MirrorSettings, ProjectObject, frozen=True, kw_only=True, gc=False
         checks.name(self.name, "mirror")
         if len(self.sources) > MAX_SOURCES:
             way_out = f"at most {MAX_SOURCES}; name their network instead"
-            raise Invalid(f"mirror {self.name} has {len(self.sources)} sources: {way_out}")
+            raise Invalid(f"mirror {self.name} has {len(self.sources)} sources", way_out)
         if (count := len({each.network for each in self.sources})) > MAX_NETWORKS:
             way_out = f"at most {MAX_NETWORKS}; create another mirror"
-            raise Invalid(f"mirror {self.name} has sources in {count} networks: {way_out}")
+            raise Invalid(f"mirror {self.name} has sources in {count} networks", way_out)
         super().__post_init__()
 
     @property

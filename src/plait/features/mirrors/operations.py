@@ -8,6 +8,7 @@ import click
 from plait.api.resource import ApiExtension, P, collection
 from plait.features.mirrors.fields import MirrorFields, MirrorRow, mirror_rows
 from plait.features.mirrors.model import Mirror
+from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
@@ -42,9 +43,9 @@ MIRRORS = Collection(mirror, Mirror, lambda intent: intent.mirrors, mirror_rows,
 async def create(context: Context, name: str, settings: Settings) -> Result[MirrorRow]:
     """Create a mirror."""
     if settings.keys().isdisjoint(("ports", "networks")):
-        raise click.UsageError("the mirror has no source: give --port or --network")
+        raise UsageError("the mirror has no source", "give --port or --network")
     if settings.keys().isdisjoint(("to", "collector")):
-        raise click.UsageError("the mirror has no destination: give --to or --collector")
+        raise UsageError("the mirror has no destination", "give --to or --collector")
     return await MIRRORS.named(
         context, await context.intent.mirrors.create(name, **await _with_port_ids(context, settings))
     )
@@ -57,7 +58,7 @@ async def create(context: Context, name: str, settings: Settings) -> Result[Mirr
 async def set_(context: Context, mirror: str, settings: Settings) -> Result[MirrorRow]:
     """Change a mirror. A repeatable option replaces the whole list."""
     if not settings:
-        raise click.UsageError("nothing to change: give --name or another option")
+        raise UsageError("nothing to change", "give --name or another option")
     return await MIRRORS.named(
         context, await context.intent.mirrors.set(mirror, **await _with_port_ids(context, settings))
     )

@@ -28,6 +28,7 @@ from plait.model import spelling
 from plait.model.observation import Filter, Stage, Verdict
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, names_of, operation
 from plait.operations.parameters import PORTS, SECONDS, ProtocolName, Written
 from plait.operations.results import Block, Columns, Result, Table
@@ -117,9 +118,9 @@ async def observe(
     """
     lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
     if not follows and lasts_s > LONGEST_S:
-        raise click.UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s: add --follow")
+        raise UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s", "add --follow")
     if context.form == "name":
-        raise click.UsageError("packets have no names: choose -o table, json or yaml")
+        raise UsageError("packets have no names", "choose -o table, json or yaml")
     store, project = context.store, context.project
     refuse_missing(context.store_url)
     await context.refuse_unknown_project()

@@ -25,14 +25,17 @@ class PluginOptions(FeatureOptions):
 
     def check(self) -> None:
         if len(self.plugins) > MAX_PLUGINS:
-            raise ConfigError(f"option plugins has {len(self.plugins)} entries: name at most {MAX_PLUGINS}")
+            raise ConfigError(
+                f"option plugins has {len(self.plugins)} entries", f"name at most {MAX_PLUGINS}"
+            )
         if (size := sum(map(len, self.plugins))) > MAX_CHARACTERS:
             raise ConfigError(
-                f"option plugins has {size} characters, and takes {MAX_CHARACTERS}: keep long lists in a file"
+                f"option plugins has {size} characters, and takes {MAX_CHARACTERS}",
+                "keep long lists in a file",
             )
         for each in self.plugins:
             if not each.strip()[:1].isalnum():
-                raise ConfigError(f"option plugins has the entry {each!r}: begin it with a plugin's name")
+                raise ConfigError(f"option plugins has the entry {each!r}", "begin it with a plugin's name")
 
 
 OPTIONS = PluginOptions

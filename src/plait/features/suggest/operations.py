@@ -20,6 +20,7 @@ from plait.features.suggest.parameters import RecordingFile
 from plait.intent import Intent
 from plait.intent.errors import IntentError
 from plait.net.files import replace_file
+from plait.operations.errors import CommandError, UsageError
 from plait.operations.operation import Context, operation
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Result
@@ -69,12 +70,12 @@ async def suggestions(
     from plait.features.suggest.recording import has_ports, merged, with_present_ports
 
     if record is not None or (follows and traffic):
-        raise click.UsageError("--follow and the API keep no recording: leave out --record and --traffic")
+        raise UsageError("--follow and the API keep no recording", "leave out --record and --traffic")
     if follows and compose:
-        raise click.UsageError("--follow prints all connections: leave out --compose")
+        raise UsageError("--follow prints all connections", "leave out --compose")
     if follows:
         if context.is_for_people:
-            raise click.UsageError("--follow prints data for programs: add -o json")
+            raise UsageError("--follow prints data for programs", "add -o json")
 
         def send(part: "Recording") -> None:
             fields = msgspec.json.decode(msgspec.json.encode(part))
@@ -154,7 +155,7 @@ class _Suggest(OperationCommand):
                     ctx.obj.remark("warning: the server records no DNS lookups: upgrade it")
                     code = call(words, take)
                 if code or not limit:
-                    raise click.ClickException("the server has ended the watch: repeat the command")
+                    raise CommandError("the server has ended the watch", "repeat the command")
 
         def port_networks(project: str) -> dict[str, str]:
             printed: list[Output] = []
@@ -172,7 +173,7 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
     from plait.features.suggest.recording import has_ports, with_present_ports
 
     if session.form == "name":
-        raise click.UsageError("rules are a file: choose -o table, json or yaml")
+        raise UsageError("rules are a file", "choose -o table, json or yaml")
     kept, lasts_s = _KeptRecording(values["record"], values["traffic"]), values["duration_s"]
     if lasts_s is None:
         lasts_s = 0 if values["traffic"] and values["record"] is None else math.inf
@@ -203,7 +204,7 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
                 time.sleep(RETRY_S)
                 lasts_s = deadline - time.time()
     if kept.recording is None:
-        raise click.UsageError("nothing was recorded: give a longer --for, or --traffic")
+        raise UsageError("nothing was recorded", "give a longer --for, or --traffic")
     kept.recording.lost_s += max(0, time.time() - watched_until) if is_failing else 0
     whole = kept.add()
     if has_ports(whole) and not watched_until:
@@ -227,7 +228,7 @@ class _KeptRecording:
         self._path, parts = None if file is None else Path(file).resolve(), list(earlier)
         if self._path is not None and self._path.exists():
             if not self._path.is_file():
-                raise click.UsageError(f"--record {file!r} is not a regular file: name one")
+                raise UsageError(f"--record {file!r} is not a regular file", "name one")
             try:
                 content = self._path.read_bytes()
             except OSError as error:

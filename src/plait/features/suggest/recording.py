@@ -104,14 +104,14 @@ def decoded(content: bytes, file: str) -> Recording:
         return msgspec.json.decode(content, type=Recording)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         problem = f"{file!r} is not a recording ({str(error)[:200]})"
-        raise Invalid(f"{problem}: name a file of 'plait suggest --record'") from None
+        raise Invalid(problem, "name a file of 'plait suggest --record'") from None
 
 
 def merged(recordings: Iterable[Recording]) -> Recording:
     """Return one recording for several of one project. Raises Invalid."""
     parts = sorted(recordings, key=lambda each: each.ended)
     if len(projects := sorted({each.project for each in parts})) > 1:
-        raise Invalid(f"the recordings are of the projects {projects[0]!r} and {projects[1]!r}: use one's")
+        raise Invalid(f"the recordings are of the projects {projects[0]!r} and {projects[1]!r}", "use one's")
     whole = Recording(project=projects[0], began=min(each.began for each in parts), ended=parts[-1].ended)
     missed = Counter[str]()
     for part in parts:

@@ -148,7 +148,7 @@ def _chosen(recording: Recording, compose: Collection[str]) -> set[Node]:
     projects = {each.node: each.node.name.partition("/")[0] for each in members if each.is_of_compose}
     for name in set(compose) - set(projects.values()):
         known = ", ".join(sorted(set(projects.values()))) or "none"
-        raise Invalid(f"the recording has no Compose project {name!r}: it has {known}")
+        raise Invalid(f"the recording has no Compose project {name!r}", f"it has {known}")
     return {each.node for each in members if not compose or projects.get(each.node) in compose}
 
 

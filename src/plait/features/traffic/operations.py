@@ -16,6 +16,7 @@ from plait.features.traffic.annotator import Annotator
 from plait.features.traffic.rows import FlowsRow, MembersRow, NodeFlowRow, NodesRow, TrafficAnswer
 from plait.intent.errors import counted, some
 from plait.model.observation import Filter
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, operation
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Block, Columns, Result, Table
@@ -49,9 +50,9 @@ async def traffic(context: Context, *, follows: bool, duration_s: float | None) 
     """
     lasts_s = duration_s if duration_s is not None else math.inf if follows else USUAL_S
     if not follows and lasts_s > LONGEST_S:
-        raise click.UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s: add --follow")
+        raise UsageError(f"--for {lasts_s:g}s is more than {LONGEST_S:g}s", "add --follow")
     if context.form == "name":
-        raise click.UsageError("edges have no names: choose -o table, json or yaml")
+        raise UsageError("edges have no names", "choose -o table, json or yaml")
     refuse_missing(context.store_url)
     await context.refuse_unknown_project()
     async with inquire(context.store, context.project, Filter()) as inquiry:

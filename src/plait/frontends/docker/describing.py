@@ -22,6 +22,7 @@ from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
 from plait.model.entities import Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE
 from plait.model.faults import Fault
+from plait.model.messages import Message
 from plait.model.services import Readiness
 
 
@@ -71,22 +72,24 @@ class Describer:
                 )
                 if (label := self.networks.ignored_labels.get(docker.id)) is not None:
                     remedy = f"create the network with '--opt {label}=...' instead"
-                    problems.append(f"is in a network whose label {label!r} has no effect: {remedy}")
+                    problems.append(Message(f"is in a network whose label {label!r} has no effect", remedy))
             elif (
                 reason := self.endpoints.loss_of(joined.endpoint_id, is_ours=docker is not None)
             ) is not None:
-                problems.append(f"runs without its port, because {reason}: restart it")
+                problems.append(Message(f"runs without its port, because {reason}", "restart it"))
         endpoints = (*routed, *others)
         if endpoints and len(endpoints) == len(container.joined) and not foreign:
             problems += _route_problems(container, has_egress=bool(routed))
         way_out = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE
         if endpoints and way_out in foreign and any(each.settings.published for each in members):
             problems.append(
-                f"answers the clients of {labels.PUBLISH} by {way_out!r}, in vain: publish with -p"
+                Message(f"answers the clients of {labels.PUBLISH} by {way_out!r}, in vain", "publish with -p")
             )
         if (lost := container.lost_network) and await self.networks.find(self.networks.names.get(lost, lost)):
             problems.append(
-                f"has lost its network: 'docker network connect {lost} {container.title}' adds it again"
+                Message(
+                    "has lost its network", f"'docker network connect {lost} {container.title}' adds it again"
+                )
             )
         workload = labels.workload_of(container.labels, container.title)
         record = Container(

@@ -76,8 +76,9 @@ class ProposedPrefixes:
         """Raises Invalid if Docker holds too many: an error is all that ends its loop."""
         if self._held.total() >= MOST_PROPOSED:
             raise Invalid(
-                f"Docker takes {prefix} for no new network, because this host reaches it otherwise: use "
-                f"'--subnet {prefix}' if the network is to have it all the same, or choose another prefix"
+                f"Docker takes {prefix} for no new network, because this host reaches it otherwise",
+                "use "
+                f"'--subnet {prefix}' if the network is to have it all the same, or choose another prefix",
             )
         self._held[prefix] += 1
 
@@ -108,8 +109,8 @@ def refuse_range(sub_pool: str) -> None:
     """Raise Invalid if `--ip-range` was given."""
     if sub_pool:
         raise Invalid(
-            f"--ip-range {sub_pool} is for hosts that don't know of each other: leave it out, or "
-            "restrict the addresses with 'plait subnet set --pool'"
+            f"--ip-range {sub_pool} is for hosts that don't know of each other",
+            "leave it out, or restrict the addresses with 'plait subnet set --pool'",
         )
 
 
@@ -351,10 +352,11 @@ def _refuse(pool: Pool) -> None:
     """Raises Invalid for a pool that would not do on several hosts."""
     if pool.address_space == DOCKERS_OWN:
         raise Invalid(
-            "every host's Docker would give the same addresses: create the network with '--ipam-driver plait'"
+            "every host's Docker would give the same addresses",
+            "create the network with '--ipam-driver plait'",
         )
     for name, address in (pool.aux_addresses or {}).items():
         raise Invalid(
-            f"--aux-address {name}={address.partition('/')[0]} can't be reserved by Docker: leave it out, "
-            f"and 'plait port create {name} --network NETWORK --address ADDRESS' reserves it"
+            f"--aux-address {name}={address.partition('/')[0]} can't be reserved by Docker",
+            f"leave it out, and 'plait port create {name} --network NETWORK --address ADDRESS' reserves it",
         )

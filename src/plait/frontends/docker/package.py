@@ -35,7 +35,7 @@ def write_package(folder: Path, socket: Path) -> None:
             (root / "bin" / command).symlink_to("busybox")
         (folder / "config.json").write_text(json.dumps(_configuration(socket), indent=4))
     except FileExistsError:
-        raise Invalid(f"{folder} has something in it: name a new folder") from None
+        raise Invalid(f"{folder} has something in it", "name a new folder") from None
     except OSError as error:
         raise Invalid(f"{folder} can't be written: {error.strerror}") from None
 
@@ -47,7 +47,7 @@ def busybox() -> dict[str, Path]:
     """
     program = shutil.which("busybox")
     if program is None:
-        raise Invalid("busybox not found: apt-get install busybox")
+        raise Invalid("busybox not found", "apt-get install busybox")
     needed = subprocess.run(["ldd", program], text=True, capture_output=True, check=False).stdout
     libraries = {library.lstrip("/"): Path(library).resolve() for library in _LIBRARY.findall(needed)}
     return {"bin/busybox": Path(program), **libraries}

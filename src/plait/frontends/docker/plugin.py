@@ -169,7 +169,7 @@ class DockerPlugin(Part):
         began = monotonic()
         try:
             if path not in self._calls:
-                raise Invalid(f"call {path!r} is unknown: is this version of Docker newer than Plait?")
+                raise Invalid(f"call {path!r} is unknown", "is this version of Docker newer than Plait?")
             kind, call = self._calls[path]
             reply = await call(decode(kind, path, body))
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
@@ -245,7 +245,7 @@ class DockerPlugin(Part):
         labels.refuse_unknown(request.asked, given_as="option")
         groups = labels.read_groups(request.asked)
         if unfit := set(request.asked) - set(labels.GROUPS):
-            raise Invalid(f"option {min(unfit)!r} is a label: use '--label {min(unfit)}=...'")
+            raise Invalid(f"option {min(unfit)!r} is a label", f"use '--label {min(unfit)}=...'")
         # Docker 29 removes the network from a container that is refused in a later call.
         await refuse_taken(self._site, await self.networks.get(request.network_id), request.published)
         chosen = await self.endpoints.create(request.network_id, request.endpoint_id, wanted, groups)

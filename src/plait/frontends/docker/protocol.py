@@ -134,7 +134,7 @@ class EndpointRequest(Message, frozen=True, kw_only=True):
         try:
             return msgspec.convert(bindings, list[PortBinding])
         except msgspec.ValidationError as error:
-            raise Invalid(f"published ports can't be read ({error}): is this Docker?") from None
+            raise Invalid(f"published ports can't be read ({error})", "is this Docker?") from None
 
     @property
     def asked(self) -> dict[str, str]:
@@ -163,11 +163,11 @@ def decode(kind: type[M], call: str, body: bytes) -> M:
     """Raises Invalid for whatever is not that call."""
     if not body:
         # Docker repeats a call that got no answer, but without its body.
-        raise Invalid("Plait's agent was restarted while Docker waited for its answer: try again")
+        raise Invalid("Plait's agent was restarted while Docker waited for its answer", "try again")
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise Invalid(f"call {call} can't be read ({error}): is this Docker?") from None
+        raise Invalid(f"call {call} can't be read ({error})", "is this Docker?") from None
 
 
 def _table(value: object) -> dict[str, Any]:

@@ -102,7 +102,7 @@ def _numbers(docker: DockerNetwork, binding: PortBinding) -> list[PortNumber]:
     protocol = _PROTOCOLS.get(binding.proto)
     if protocol is None:
         raise Invalid(
-            f"port {binding.port} of protocol {binding.proto} can't be published: choose tcp or udp"
+            f"port {binding.port} of protocol {binding.proto} can't be published", "choose tcp or udp"
         )
     if binding.host_port:
         numbers = list(range(binding.host_port, max(binding.host_port, binding.host_port_end) + 1))

@@ -244,8 +244,8 @@ async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings,
     name, ports = settings.service or "", settings.ports
     if not ports:
         raise Invalid(
-            f"service {name!r} does not answer at its address {address}, because its image exposes no port: "
-            "add EXPOSE to the image, or create the service with '--endpoint-mode dnsrr'"
+            f"service {name!r} does not answer at its address {address}, because its image exposes no port",
+            "add EXPOSE to the image, or create the service with '--endpoint-mode dnsrr'",
         )
     intent = site.intent(docker.project)
     network = await intent.networks.get(docker.network)

@@ -26,6 +26,7 @@ from plait.intent import IntentError, NotFound
 from plait.intent.services import backend_spec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.messages import Message
 from plait.model.services import Backend, Declaration, Readiness, Service
 from plait.store import keys
 
@@ -48,7 +49,7 @@ class Refusals(dict[str, IntentError | Invalid]):
         try:
             yield
         except (IntentError, Invalid) as error:
-            self[problem_of(member, f"{REFUSED}: {error}")] = error
+            self[problem_of(member, Message.quoting(error, after=f"{REFUSED}: "))] = error
 
 
 def port_of(site: Site, endpoint: ContainerEndpoint) -> Port:

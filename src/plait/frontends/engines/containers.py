@@ -21,6 +21,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.checks import Invalid
+from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.services import Readiness
 
@@ -39,6 +40,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: ContainerSettings = ContainerSettings()
     readiness: Readiness | None = Readiness.READY
     unknown_filter: str = ""
+    remedy: str = ""
     problems: tuple[str, ...] = ()
     swarm_service: ContainerSettings | None = None
 
@@ -58,6 +60,7 @@ class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
     options: ContainerSettings = ContainerSettings()
     external: str | None = None
     unknown_filter: str = ""
+    remedy: str = ""
 
 
 class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -136,16 +139,17 @@ def read_member(name: str, own: Mapping[str, str], of_service: Mapping[str, str]
         groups = (*labels.read_groups(own), *labels.read_groups(of_service))
         settings = ContainerSettings(groups=groups, domains=labels.read_domains(own, of_service))
     except Invalid as error:
-        return Member(name=name, unknown_filter=str(error), problems=tuple(problems))
+        return Member(name=name, unknown_filter=str(error), remedy=remedy_of(error), problems=tuple(problems))
     try:
         settings = replace(labels.read(merged), groups=groups, domains=settings.domains)
     except Invalid as error:
         problems.append(f"{REFUSED}: {error}")
+        return Member(name=name, settings=settings, remedy=remedy_of(error), problems=tuple(problems))
     return Member(name=name, settings=settings, problems=tuple(problems))
 
 
 def problem_of(member: Member, text: str) -> str:
-    return f"container {member.name!r} {text}"
+    return Message.ending_in(f"container {member.name!r} {text}", remedy_of(text) or member.remedy)
 
 
 def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> ContainerPlan:
@@ -194,9 +198,9 @@ def _filtered(
             labelled |= network.groups_asked(member.settings)
             reason = member.unknown_filter
         except IntentError as error:
-            reason = str(error)
+            reason = Message.quoting(error)
         if reason:
-            problems.append(problem_of(member, f"is closed: {reason}"))
+            problems.append(problem_of(member, Message.quoting(reason, after="is closed: ")))
             break
     asked = (member.settings for member in container.members)
     return PortPlan(

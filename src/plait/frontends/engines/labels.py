@@ -111,7 +111,7 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
     """Raises Invalid for an unknown name: it may have been meant to filter a container."""
     for name in names:
         if name not in ALL:
-            raise Invalid(f"unknown {given_as} {name!r}: {remedy_for_key(name, ALL)}")
+            raise Invalid(f"unknown {given_as} {name!r}", remedy_for_key(name, ALL))
 
 
 def may_filter(labels: Mapping[str, str]) -> bool:
@@ -151,7 +151,7 @@ def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:
     named = {label: _listed(labels[label]) for label in GROUPS if label in labels}
     for label, groups in named.items():
         if not groups:
-            raise Invalid(f"label {label} is empty: name a security group, or leave it out")
+            raise Invalid(f"label {label} is empty", "name a security group, or leave it out")
     return tuple(checks.name(each, "group") for groups in named.values() for each in groups)
 
 
@@ -160,7 +160,7 @@ def read_domains(*labels: Mapping[str, str]) -> frozenset[Destination]:
     named = [(label, _listed(each[label])) for each in labels for label in DOMAINS if label in each]
     for label, texts in named:
         if not texts:
-            raise Invalid(f"label {label} is empty: name a domain like example.com:443, or leave it out")
+            raise Invalid(f"label {label} is empty", "name a domain like example.com:443, or leave it out")
     return frozenset(destination(text) for _, texts in named for text in texts)
 
 
@@ -171,7 +171,7 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
     try:
         if SERVICE in labels and not (service and ports):
             raise Invalid(
-                f"service {labels[SERVICE]!r} can't be read: write it like web:80 or web:80:8080/tcp"
+                f"service {labels[SERVICE]!r} can't be read", "write it like web:80 or web:80:8080/tcp"
             )
         health: HealthCheckChange | None = parse_health(labels[HEALTH]) if HEALTH in labels else None
         return ContainerSettings(
@@ -191,7 +191,7 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
 
 def _routes(text: str) -> tuple[str, ...]:
     if not _listed(text):
-        raise Invalid(f"label {ROUTES} is empty: name prefixes like 10.8.0.0/24, or 0.0.0.0/0 for all")
+        raise Invalid(f"label {ROUTES} is empty", "name prefixes like 10.8.0.0/24, or 0.0.0.0/0 for all")
     return tuple(str(checks.prefix(each)) for each in _listed(text))
 
 

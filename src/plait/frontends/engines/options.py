@@ -146,7 +146,7 @@ def refuse_for_pool(options: Iterable[str]) -> None:
     """Raises Invalid for an option of a network that is given with its addresses, where it has no effect."""
     for name in options:
         if name in _OPTIONS and name not in ("plait.network", "plait.project"):
-            raise Invalid(f"--ipam-opt {name} does nothing: use '--opt {name}=...'")
+            raise Invalid(f"--ipam-opt {name} does nothing", f"use '--opt {name}=...'")
 
 
 def read(options: Mapping[str, Any]) -> NetworkOptions:
@@ -154,14 +154,14 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
     wanted: dict[str, Any] = {}
     for name, value in options.items():
         if name in _RESTRICTING and str(value).lower() not in _RESTRICTING[name][0]:
-            raise Invalid(f"option {name}={value} can't be followed: {_RESTRICTING[name][1]}")
+            raise Invalid(f"option {name}={value} can't be followed", _RESTRICTING[name][1])
         if name not in _OPTIONS and name.startswith(_DOCKERS):
             if name not in _RESTRICTING and (meant := misspelt(name, [*_OPTIONS, *_RESTRICTING])):
-                raise Invalid(f"unknown network option {name!r}: did you mean {meant[0]}?")
+                raise Invalid(f"unknown network option {name!r}", f"did you mean {meant[0]}?")
             continue
         if name not in _OPTIONS:
             known = [each for each in _OPTIONS if not each.startswith(_DOCKERS)]
-            raise Invalid(f"unknown network option {name!r}: {remedy_for_key(name, known)}")
+            raise Invalid(f"unknown network option {name!r}", remedy_for_key(name, known))
         field, parse = _OPTIONS[name]
         try:
             parsed = parse(str(value))
@@ -169,13 +169,13 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             raise Invalid(f"option {name}={value}: {error}") from None
         if field != "groups" and wanted.get(field, parsed) != parsed:
             raise Invalid(
-                f"option {name}={value} contradicts another one with {wanted[field]}: give only one"
+                f"option {name}={value} contradicts another one with {wanted[field]}", "give only one"
             )
         # Groups may be named by both spellings of the option at once: all of them filter.
         wanted[field] = (*wanted.get(field, ()), *parsed) if field == "groups" else parsed
     if wanted.get("has_docker_gateway") and (wanted.get("listen") or "external" in wanted):
         raise Invalid(
-            "with plait.gateway=docker, Docker publishes the ports: leave out plait.external and "
-            "host_binding_ipv4, and write '-p ADDRESS:PORT:PORT'"
+            "with plait.gateway=docker, Docker publishes the ports",
+            "leave out plait.external and host_binding_ipv4, and write '-p ADDRESS:PORT:PORT'",
         )
     return NetworkOptions(**wanted)

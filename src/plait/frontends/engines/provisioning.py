@@ -92,11 +92,11 @@ async def provide(
     """
     if is_internal and (options.router is not None or options.external is not None):
         raise Invalid(
-            "an internal network has no egress: leave out --internal, or plait.router and plait.external"
+            "an internal network has no egress", "leave out --internal, or plait.router and plait.external"
         )
     if is_internal and (options.metadata or options.has_docker_gateway):
         raise Invalid(
-            "an internal network has no egress: leave out --internal, or plait.metadata and plait.gateway"
+            "an internal network has no egress", "leave out --internal, or plait.metadata and plait.gateway"
         )
     for _ in range(ATTEMPTS - 1):
         with suppress(Stale):
@@ -369,8 +369,8 @@ def choose_prefix(
                 return str(ipaddress.IPv4Network((chance.choice(free) << _BITS, 32 - _BITS)))
     ways = [f"{each.prefix} by {each.device}" for each in reached if each.is_on_link and "." in each.prefix]
     raise Invalid(
-        f"no private IPv4 prefix is left for a new network, because this host reaches {', '.join(ways)}: "
-        "choose one with --subnet"
+        f"no private IPv4 prefix is left for a new network, because this host reaches {', '.join(ways)}",
+        "choose one with --subnet",
     )
 
 

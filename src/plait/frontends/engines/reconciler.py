@@ -39,6 +39,7 @@ from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Port
 from plait.model.faults import Fault
+from plait.model.messages import Message
 from plait.model.policy import CLOSED, Group
 from plait.retry import Retry
 from plait.store import keys
@@ -166,7 +167,9 @@ class ContainerReconciler(Part):
                 if not container.namespace:
                     continue  # Docker is asked whether it still runs.
                 reason = self._own.lost.get(endpoint.port, "it was deleted")
-                problems.append(problem_of(owner, f"runs without its port, because {reason}: restart it"))
+                problems.append(
+                    problem_of(owner, Message(f"runs without its port, because {reason}", "restart it"))
+                )
             for port in wanted.ports:
                 with refusals.noted(owner):
                     if reason := await self._filter(port):

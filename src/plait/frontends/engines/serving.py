@@ -211,8 +211,10 @@ class ServiceReconciler(Part):
                 except (IntentError, StoreError) as error:
                     log.log(retry.level, "service can't be settled, trying again", reason=str(error))
                     if isinstance(error, IntentError) and not isinstance(error, Stale):
-                        message = f"a service does not follow its labels, {error}"
-                        faults.set(f"settling {service}", fault_kinds.SERVICE_UNSETTLED.quoting(message))
+                        fault = fault_kinds.SERVICE_UNSETTLED.quoting(
+                            error, after="a service does not follow its labels, "
+                        )
+                        faults.set(f"settling {service}", fault)
                     self._due.add(service)
                     await retry.pause()
             self._wake.clear()

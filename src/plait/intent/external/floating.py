@@ -68,7 +68,7 @@ class FloatingAddresses(NamedObjects[FloatingAddress]):
         wanted = None if inside is None else str(spelling.address(inside))
         given = None if mac is None else checks.mac(mac)
         if port is None and inside is not None:
-            raise Invalid(f"inside address {inside} belongs to a port: name it too")
+            raise Invalid(f"inside address {inside} belongs to a port", "name it too")
 
         async def make(failed: Failed) -> Plan[FloatingAddress]:
             await self._refuse_taken(name, failed)
@@ -244,7 +244,7 @@ def _family(address: str | None, inside: str | None, version: int | None) -> int
     families = {*versions.values(), *(() if version is None else (version,))}
     if len(families) > 1:
         listed = " and ".join(versions) if len(versions) > 1 else f"{', '.join(versions)} and IPv{version}"
-        raise Invalid(f"{listed} are of two families: choose one for both")
+        raise Invalid(f"{listed} are of two families", "choose one for both")
     return families.pop() if families else 4
 
 

@@ -104,7 +104,7 @@ def parse_number(text: str) -> PortNumber:
     """`NUMBER[:TARGET][/PROTOCOL]`, of TCP if no protocol is given. Raises Invalid."""
     first, *others = parse_numbers(text)
     if others:
-        raise Invalid(f"port {text!r} is a range: write each number by itself")
+        raise Invalid(f"port {text!r} is a range", "write each number by itself")
     return first
 
 
@@ -116,11 +116,13 @@ def parse_numbers(text: str) -> Sequence[PortNumber]:
     try:
         known = spelling.protocol("tcp" if protocol is None else protocol, (Protocol.TCP, Protocol.UDP))
     except Invalid:
-        raise Invalid(f"port {text!r} can't be read: write it like 8080:80/tcp, of tcp or udp") from None
+        raise Invalid(f"port {text!r} can't be read", "write it like 8080:80/tcp, of tcp or udp") from None
     numbers = _range(first, last)
     targets = [None] * len(numbers) if target is None else _range(target, last_target)
     if not numbers or len(numbers) != len(targets):
-        raise Invalid(f"port {text!r} has no rising ranges of one length: write it like 8000-8010:9000-9010")
+        raise Invalid(
+            f"port {text!r} has no rising ranges of one length", "write it like 8000-8010:9000-9010"
+        )
     return [PortNumber(*pair, known.protocol) for pair in zip(numbers, targets, strict=True)]
 
 
@@ -203,14 +205,14 @@ class PublishedPorts(NamedObjects[Publication]):
         first = wanted[0]
         if (port is None) == (service is None):
             raise Invalid(
-                f"port {first.number} needs either a port or a service as its target: name one of them"
+                f"port {first.number} needs either a port or a service as its target", "name one of them"
             )
         if service is not None and inside:
-            raise Invalid("a service chooses the addresses of its backends itself: leave out --inside")
+            raise Invalid("a service chooses the addresses of its backends itself", "leave out --inside")
         if address is not None and host is not None:
-            raise Invalid(f"floating IP {address} is not tied to one host: leave out --host")
+            raise Invalid(f"floating IP {address} is not tied to one host", "leave out --host")
         if address is None and network is None:
-            raise Invalid("a published port is on an external network: name it, or a floating IP there")
+            raise Invalid("a published port is on an external network", "name it, or a floating IP there")
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:
@@ -317,7 +319,7 @@ class PublishedPorts(NamedObjects[Publication]):
             fixed = [families[each] for each in sorted(families)] or [port.addresses[0]]
         if len({":" in each.address for each in fixed}) != len(fixed):
             raise Invalid(
-                f"{' and '.join(each.address for each in fixed)} are of one family: name one of each"
+                f"{' and '.join(each.address for each in fixed)} are of one family", "name one of each"
             )
         if at is not None:
             at.refuse_other_family(fixed)
@@ -475,7 +477,7 @@ def _at_every_address(wanted: PortNumber) -> PortNumber:
         if address not in EVERY_ADDRESS.values():
             raise Invalid(
                 f"port {wanted.number} can't be published at {address}, because its network has an uplink "
-                "with a pool, where all clients would reach it: use a network with the host uplink, or let "
-                "the host join this one by option host_networks"
+                "with a pool, where all clients would reach it",
+                "use a network with the host uplink, or let the host join this one by option host_networks",
             )
     return replace(wanted, listen=(), is_bound=False)

@@ -104,14 +104,14 @@ async def check_place(store: Store, subnet: Subnet, view: NetworkView) -> tuple[
     network = view.network
     if subnet.physical is not None and subnet.physical not in _physicals(network):
         there = f"choose one of {', '.join(_physicals(network))}" if network.segments else "it is in tunnels"
-        raise Invalid(f"network {network.name!r} is not on physical network {subnet.physical!r}: {there}")
+        raise Invalid(f"network {network.name!r} is not on physical network {subnet.physical!r}", there)
     others = (each for each in view.subnets if each.id != subnet.id)
     unlike = next((each for each in others if (each.physical is None) != (subnet.physical is None)), None)
     if unlike is not None:
         where = "all segments" if unlike.physical is None else f"physical network {unlike.physical!r} alone"
         raise Invalid(
-            f"subnet {unlike.prefix} of network {network.name!r} is on {where}: name a physical network for "
-            "each subnet there, or for none"
+            f"subnet {unlike.prefix} of network {network.name!r} is on {where}",
+            "name a physical network for each subnet there, or for none",
         )
     if subnet.physical is None:
         return ()

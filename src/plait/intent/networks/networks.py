@@ -79,7 +79,7 @@ class Networks(NamedObjects[Network]):
         """
         if len(subnets) > MAX_SUBNETS_AT_CREATION:
             raise Invalid(
-                f"{len(subnets)} subnets at once are too many: begin with {MAX_SUBNETS_AT_CREATION}"
+                f"{len(subnets)} subnets at once are too many", f"begin with {MAX_SUBNETS_AT_CREATION}"
             )
         carried = await self._carried_by(transport)
         await self._refuse_unasked_hosts(reach)
@@ -217,7 +217,9 @@ class Networks(NamedObjects[Network]):
         network = await self.get(ref)
         if not network.segments or not segments:
             where = "physical networks" if network.segments else "tunnels"
-            raise Invalid(f"network {network.name!r} is in {where}, and stays there: create another network")
+            raise Invalid(
+                f"network {network.name!r} is in {where}, and stays there", "create another network"
+            )
         physical, vlan = place_of(segments[0])
         return {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
 

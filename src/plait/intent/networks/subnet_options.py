@@ -64,21 +64,21 @@ def check(subnet: Subnet) -> None:
     way_out = f"name it in a subnet of IPv{10 - subnet.version}"
     for address in (*subnet.dns, *subnet.ntp):
         if checks.ip(address).version != subnet.version:
-            raise Invalid(f"server {address} is not of the family of subnet {subnet.prefix}: {way_out}")
+            raise Invalid(f"server {address} is not of the family of subnet {subnet.prefix}", way_out)
     for route in subnet.routes:
         if checks.ip(route.next_hop).version != subnet.version:
-            raise Invalid(f"route {route.destination} is not of the family of {subnet.prefix}: {way_out}")
+            raise Invalid(f"route {route.destination} is not of the family of {subnet.prefix}", way_out)
         checks.next_hop(route.next_hop, checks.prefix(subnet.prefix), "next hop")
     if subnet.resolver is not None and is_reserved(checks.ip(subnet.resolver), checks.prefix(subnet.prefix)):
         raise Invalid(
-            f"resolver {subnet.resolver} is the network or broadcast address of {subnet.prefix}: choose "
-            "another, or leave it out to have names answered at the gateway"
+            f"resolver {subnet.resolver} is the network or broadcast address of {subnet.prefix}",
+            "choose another, or leave it out to have names answered at the gateway",
         )
     for option in subnet.dhcp_options:
         if option.version != subnet.version:
             raise Invalid(
-                f"DHCP option {option.code} of version {option.version} means nothing in {subnet.prefix}: "
-                f"{way_out}"
+                f"DHCP option {option.code} of version {option.version} means nothing in {subnet.prefix}",
+                way_out,
             )
 
 
@@ -86,7 +86,7 @@ def parse_pool(text: str) -> tuple[str, str]:
     """`FIRST-LAST`. Raises Invalid."""
     first, dash, last = text.partition("-")
     if not dash:
-        raise Invalid(f"pool {text!r} can't be read: write it like 203.0.113.10-203.0.113.99")
+        raise Invalid(f"pool {text!r} can't be read", "write it like 203.0.113.10-203.0.113.99")
     return first, last
 
 
@@ -94,6 +94,6 @@ def parse_route(text: str) -> HostRoute:
     """`PREFIX=NEXTHOP`. Raises Invalid."""
     destination, equals, next_hop = text.partition("=")
     if not equals:
-        raise Invalid(f"route {text!r} can't be read: write it like 10.9.0.0/16=10.0.0.254")
+        raise Invalid(f"route {text!r} can't be read", "write it like 10.9.0.0/16=10.0.0.254")
     hop = str(spelling.address(next_hop, "next hop"))
     return HostRoute(str(spelling.destination(destination, [hop])), hop)

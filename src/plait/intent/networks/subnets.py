@@ -276,9 +276,11 @@ def _prefix(prefix: str) -> str:
     """Return the canonical prefix of a subnet. Raises Invalid."""
     parsed = spelling.subnet(prefix)
     if parsed.network_address.is_unspecified:
-        raise Invalid(f"prefix {parsed} has addresses that no endpoint can have: choose one like 10.0.0.0/24")
+        raise Invalid(
+            f"prefix {parsed} has addresses that no endpoint can have", "choose one like 10.0.0.0/24"
+        )
     if parsed.version == 6 and parsed.is_link_local:
-        raise Invalid(f"prefix {parsed} is link-local: choose one that is routed, like fd00::/64")
+        raise Invalid(f"prefix {parsed} is link-local", "choose one that is routed, like fd00::/64")
     canonical = str(parsed)
     refuse_reserved(canonical, "prefix")
     return canonical
@@ -296,7 +298,9 @@ def _gateway(requested: str | None, prefix: str) -> str | None:
     # By IPv6 that address is every router's (RFC 4291, section 2.6.1).
     if parsed.version == 4 and addresses.is_reserved(gateway, parsed):
         what = "network's own" if gateway == parsed.network_address else "broadcast"
-        raise Invalid(f"gateway {gateway} is the {what} address of {prefix}: choose another, or leave it out")
+        raise Invalid(
+            f"gateway {gateway} is the {what} address of {prefix}", "choose another, or leave it out"
+        )
     return str(gateway)
 
 
@@ -328,8 +332,8 @@ async def plan_growth(
     """
     if not span(after.prefix).covers(span(before.prefix)):
         raise Invalid(
-            f"prefix {after.prefix} does not contain {before.prefix}, and a subnet can only grow: choose a "
-            "shorter prefix, or create another subnet"
+            f"prefix {after.prefix} does not contain {before.prefix}, and a subnet can only grow",
+            "choose a shorter prefix, or create another subnet",
         )
     refuse_host_uplink(view.network, "a wider subnet", "leave its subnets as they are")
     compares = [await refuse_docked(store, before), *await refuse_reached(store, view.network, after)]

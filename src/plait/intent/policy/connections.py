@@ -126,7 +126,7 @@ class Connections(InProject):
         near, far = [await self._ports_of_container(lookup, ref) for ref in (one, other)]
         pairs = list(product(near or [one], far or [other]))
         if near and far and not (pairs := [(a, b) for a, b in pairs if near[a] != far[b]]):
-            raise Invalid(f"{one} and {other} are the same container: name another")
+            raise Invalid(f"{one} and {other} are the same container", "name another")
         for pair in pairs:
             leaving = egress and [end for end, ref in zip(pair, (one, other), strict=True) if ref in egress]
             called = await self._set_pair(*pair, policy, leaving)
@@ -157,7 +157,7 @@ class Connections(InProject):
             ids_as_names = ids_as_names or any(key.startswith(keys.NAMES) for key in failed)
             ends = (await self._end(one), await self._end(other))
             if ends[0].group.id == ends[1].group.id and ends[0].port is not None:
-                raise Invalid(f"{one} and {other} are the same port: name another")
+                raise Invalid(f"{one} and {other} are the same port", "name another")
             possible = _possible(ends, by_id=ids_as_names)
             found = (await self.store.get(list(possible))).items
             silent = {
@@ -208,7 +208,7 @@ class Connections(InProject):
         port = None if ref.startswith(GROUP) else await self._port(ref.removeprefix(PORT))
         if group is not None and port is not None:
             kind = "container" if port.port and names_container(ref, port.port) else "port"
-            raise Invalid(f"{ref!r} is a group and a {kind}: write {GROUP}{ref} or {kind}:{ref}")
+            raise Invalid(f"{ref!r} is a group and a {kind}", f"write {GROUP}{ref} or {kind}:{ref}")
         if (end := group or port) is not None:
             return end
         raise NotFound(

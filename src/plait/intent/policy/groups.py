@@ -240,7 +240,7 @@ class Groups(NamedObjects[Group]):
 def check_group_name(name: str) -> None:
     """Raises Invalid for a name that a port's own group may have."""
     if name.startswith(PERSONAL) and len(name) == len(PERSONAL) + 16:
-        raise Invalid(f"group name {name!r} looks like a port's own group: choose another name")
+        raise Invalid(f"group name {name!r} looks like a port's own group", "choose another name")
 
 
 async def group_called(store: Store, id: str) -> str:

@@ -110,7 +110,9 @@ class Rules(InProject):
     ) -> Sequence[Rule]:
         """As `add`, for all of several rules or none. Their names are `name`, `name:2` and so on."""
         if len(rules) > MAX_AT_ONCE:
-            raise Invalid(f"these are {len(rules)} rules: add at most {MAX_AT_ONCE} at once, or use a range")
+            raise Invalid(
+                f"these are {len(rules)} rules", f"add at most {MAX_AT_ONCE} at once, or use a range"
+            )
         if any(each.get("domain") is not None for each in rules):
             await refuse_older_agents(self.store, domains.DOMAIN_RULES, "enforce rules with domains")
         if any(each.get("domain") and each.get("cidr") for each in rules):

@@ -32,7 +32,9 @@ def canonical_pairs(pairs: Iterable[AddressPair], own_mac: str) -> tuple[Address
     for pair in found:
         prefix = checks.prefix(pair.prefix)
         if prefix.is_multicast or prefix.is_loopback:
-            raise Invalid(f"address pair {pair.prefix} has addresses that no endpoint can have: leave it out")
+            raise Invalid(
+                f"address pair {pair.prefix} has addresses that no endpoint can have", "leave it out"
+            )
     return tuple(sorted(found, key=lambda each: (each.prefix, each.mac or "")))
 
 
@@ -57,8 +59,8 @@ async def check_port(store: Store, view: NetworkView, port: Port) -> list[Compar
     """
     if port.is_bare_metal and view.network.physical is None:
         raise Invalid(
-            f"bare-metal port {port.name!r} can't be in network {view.network.name!r}, which is in tunnels: "
-            "choose a physical network"
+            f"bare-metal port {port.name!r} can't be in network {view.network.name!r}, which is in tunnels",
+            "choose a physical network",
         )
     for fixed in port.addresses if view.pairs else ():
         what = f"address {fixed.address}"
@@ -104,9 +106,9 @@ def refuse_gateways(view: NetworkView, pair: AddressPair) -> None:
     for subnet in view.subnets:
         if pair.address in {subnet.gateway, subnet.resolver} - {None, subnet.port_gateway}:
             what = "gateway" if pair.address == subnet.gateway else "resolver"
-            raise Invalid(f"address pair {pair.prefix} is the {what} of {subnet.prefix}: {_FREE}")
+            raise Invalid(f"address pair {pair.prefix} is the {what} of {subnet.prefix}", _FREE)
     for interface in view.interfaces:
         if pair.address == interface.address:
             raise Invalid(
-                f"address pair {pair.prefix} is the address that a router has in {interface.prefix}: {_FREE}"
+                f"address pair {pair.prefix} is the address that a router has in {interface.prefix}", _FREE
             )

@@ -182,7 +182,7 @@ class PortCreation:
         spec = draft.spec
         if spec.parent is None:
             if spec.vlan is not None:
-                raise Invalid(f"VLAN tag {spec.vlan} is for subports: name the parent with --parent")
+                raise Invalid(f"VLAN tag {spec.vlan} is for subports", "name the parent with --parent")
             return port
         refuse_own_place({"host": spec.host, "device": spec.device}, f"port {port.name!r}")
         return await parents[spec.parent].adopt(self._store, port, spec.vlan)

@@ -24,12 +24,12 @@ def parse_option(text: str, *, version: int = 4) -> DhcpOption:
     code, equals, value = text.partition("=")
     kind, colon, data = value.partition(":")
     if not equals or not colon:
-        raise Invalid(f"DHCP option {text!r} can't be read: {_WAY_OUT}")
+        raise Invalid(f"DHCP option {text!r} can't be read", _WAY_OUT)
     before, slash, number = code.rpartition("/")
     if slash and before not in ("4", "6"):
-        raise Invalid(f"DHCP option {text!r} is of version {before!r}: choose 4 or 6")
+        raise Invalid(f"DHCP option {text!r} is of version {before!r}", "choose 4 or 6")
     if not number.isdecimal() or not number.isascii():
-        raise Invalid(f"DHCP option {text!r} has no number: {_WAY_OUT}")
+        raise Invalid(f"DHCP option {text!r} has no number", _WAY_OUT)
     option = DhcpOption(int(before) if slash else version, int(number[:9]), _data(text, kind, data))
     return check_options((option,))[0]
 
@@ -39,11 +39,11 @@ def check_options(options: Iterable[DhcpOption]) -> tuple[DhcpOption, ...]:
     ordered = tuple(sorted(options, key=lambda each: (each.version, each.code)))
     for one, other in pairwise(ordered):
         if (one.version, one.code) == (other.version, other.code):
-            raise Invalid(f"DHCP option {one.code} is given twice: once is enough")
+            raise Invalid(f"DHCP option {one.code} is given twice", "once is enough")
     for option in ordered:
         if option.code in _OF_THE_PROTOCOL[option.version]:
             raise Invalid(
-                f"DHCP option {option.code} belongs to the protocol itself, so Plait sets it: leave it out"
+                f"DHCP option {option.code} belongs to the protocol itself, so Plait sets it", "leave it out"
             )
     return ordered
 
@@ -61,4 +61,4 @@ def _data(text: str, kind: str, data: str) -> str:
         return b"".join(checks.ip(each.strip()).packed for each in data.split(",")).hex()
     if kind == "hex":
         return data.replace(":", "").lower()
-    raise Invalid(f"DHCP option {text!r} has a value of kind {kind!r}: {_WAY_OUT}")
+    raise Invalid(f"DHCP option {text!r} has a value of kind {kind!r}", _WAY_OUT)

@@ -89,7 +89,7 @@ class PortDraft:
             subnet, number = await self._choice(index, candidates, view.network, searches, free)
             fixed.append(FixedAddress(subnet.id, addresses.text(subnet, number)))
         if len(set(fixed)) != len(fixed):
-            raise Invalid(f"an ipv6 mode like {Ipv6Mode.SLAAC} gives a port one address: ask for it once")
+            raise Invalid(f"an ipv6 mode like {Ipv6Mode.SLAAC} gives a port one address", "ask for it once")
         return fixed
 
     async def learn(self, port: Port, failed: Failed, searches: AddressSearches) -> None:
@@ -221,15 +221,15 @@ def explicit_addresses(asked: tuple[str, ...], view: NetworkView, mac: str) -> l
         canonical = str(address)
         if canonical == subnet.gateway and not subnet.has_gateway_port:
             raise Invalid(
-                f"address {address} is the gateway of {subnet.prefix}: choose another, or run "
-                f"'plait subnet set {subnet.name} --gateway-port'"
+                f"address {address} is the gateway of {subnet.prefix}",
+                f"choose another, or run 'plait subnet set {subnet.name} --gateway-port'",
             )
         if canonical != subnet.gateway:
             addresses.check_choice(subnet, address)
         if subnet.is_autonomous:
             addresses.check_autonomous(subnet, canonical, mac)
         if fixed and any(each.address == canonical for each in fixed):
-            raise Invalid(f"address {address} is given twice: once is enough")
+            raise Invalid(f"address {address} is given twice", "once is enough")
         fixed.append(FixedAddress(subnet.id, canonical))
     return fixed
 

@@ -49,8 +49,8 @@ def refuse_mixed(port: str, groups: Iterable[Group]) -> None:
     kinds = {each.stateful: each.name for each in named}
     if len(kinds) > 1:
         raise Invalid(
-            f"port {port!r} would be in stateful group {kinds[True]!r} and stateless group {kinds[False]!r}: "
-            "choose groups of one kind"
+            f"port {port!r} would be in stateful group {kinds[True]!r} and stateless group {kinds[False]!r}",
+            "choose groups of one kind",
         )
 
 

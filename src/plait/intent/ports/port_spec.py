@@ -116,7 +116,9 @@ def check_counts(addresses: int, groups: int) -> None:
         (groups, MAX_GROUPS, "multicast groups"),
     ):
         if count > most:
-            raise Invalid(f"{count} {what} are too many for one port: {most} is the most; use several ports")
+            raise Invalid(
+                f"{count} {what} are too many for one port", f"{most} is the most; use several ports"
+            )
 
 
 def check_policy(port: Port) -> None:
@@ -126,18 +128,18 @@ def check_policy(port: Port) -> None:
         (len(port.address_pairs), MAX_PAIRS, "address pairs"),
     ):
         if count > most:
-            raise Invalid(f"port {port.name!r} would have {count} {what}: {most} is the most")
+            raise Invalid(f"port {port.name!r} would have {count} {what}", f"{most} is the most")
         if count and not port.security:
             raise Invalid(
-                f"port {port.name!r} has no port security, which {what} need: "
-                "turn it on with --port-security, or leave them out"
+                f"port {port.name!r} has no port security, which {what} need",
+                "turn it on with --port-security, or leave them out",
             )
 
 
 def check_aliases(aliases: tuple[str, ...]) -> tuple[str, ...]:
     """Each once, in their order. Raises Invalid for too many, or one that is no name in the DNS."""
     if len(aliases) > MAX_ALIASES:
-        raise Invalid(f"{len(aliases)} aliases are too many for one port: {MAX_ALIASES} is the most")
+        raise Invalid(f"{len(aliases)} aliases are too many for one port", f"{MAX_ALIASES} is the most")
     return tuple(dict.fromkeys(spelling.domain(alias) for alias in aliases))
 
 

@@ -249,7 +249,9 @@ class Ports(NamedObjects[Port]):
             vlan = settings.get("vlan", before.vlan)
             return await parent.adopt(self.store, after, vlan), parent.compares
         if "vlan" in settings:
-            raise Invalid(f"port {before.name!r} has no parent, so it can't have a VLAN tag: name a --parent")
+            raise Invalid(
+                f"port {before.name!r} has no parent, so it can't have a VLAN tag", "name a --parent"
+            )
         host = settings.get("host")
         return msgspec.structs.replace(after, parent=None, vlan=None, host=host), ()
 
@@ -270,7 +272,7 @@ class SecondaryAddresses(InProject):
         `preferred`: as in `PortSpec`. Raises NotFound, Taken, Full, Invalid.
         """
         if (address is None) == (subnet is None):
-            raise Invalid("one more address is needed: name it, or a subnet that it is to come from")
+            raise Invalid("one more address is needed", "name it, or a subnet that it is to come from")
         wanted = () if address is None else (address,)
         subnets = () if subnet is None else (subnet,)
         draft = PortDraft(PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred), 0)
@@ -297,7 +299,7 @@ class SecondaryAddresses(InProject):
             more = await draft.addresses(view, searches, before.mac, kept_free)
             twice = {each.address for each in more} & set(before.ips)
             if twice:
-                raise Invalid(f"port {before.name!r} has the address {min(twice)} already: choose another")
+                raise Invalid(f"port {before.name!r} has the address {min(twice)} already", "choose another")
             after = msgspec.structs.replace(before, addresses=(*before.addresses, *more))
             check_counts(len(after.addresses), len(after.multicast))
             last = after

@@ -38,9 +38,9 @@ class Parent:
     async def adopt(self, store: Store, port: Port, vlan: int | None) -> Port:
         """Return the port as a subport with that tag. Raises Taken, Invalid."""
         if vlan is None:
-            raise Invalid(f"a subport of {self.port.name!r} needs a VLAN tag: name one with --vlan")
+            raise Invalid(f"a subport of {self.port.name!r} needs a VLAN tag", "name one with --vlan")
         if port.id == self.port.id:
-            raise Invalid(f"port {port.name!r} can't be its own parent: choose another port")
+            raise Invalid(f"port {port.name!r} can't be its own parent", "choose another port")
         holder = self.subports.get(vlan, port.id)
         if holder != port.id:
             called = await names.describe_port(store, holder.encode())
@@ -59,9 +59,9 @@ async def find_parent(store: Store, project: str, ref: str) -> Parent:
     parent, revision = await names.resolve(store, Port, project, ref)
     if parent.parent is not None:
         above = await names.describe_port(store, parent.parent.encode())
-        raise Invalid(f"port {parent.name!r} is a subport itself: choose its parent, {above}")
+        raise Invalid(f"port {parent.name!r} is a subport itself", f"choose its parent, {above}")
     if parent.is_bare_metal:
-        raise Invalid(f"port {parent.name!r} has no device: create a bare-metal port in each of its VLANs")
+        raise Invalid(f"port {parent.name!r} has no device", "create a bare-metal port in each of its VLANs")
     uses = await uses_of(store, parent.id)
     at = KeyAt(keys.port(parent.network, parent.id), revision)
     return Parent(parent, uses.subports, (at,))
@@ -72,8 +72,8 @@ def refuse_own_place(settings: Mapping[str, Any], called: str, *, host: str | No
     for what, present in (("host", host), ("device", None)):
         if settings.get(what, present) != present:
             raise Invalid(
-                f"{called} is a subport, and has its parent's {what}: move the parent, or detach it with "
-                "--no-parent"
+                f"{called} is a subport, and has its parent's {what}",
+                "move the parent, or detach it with --no-parent",
             )
 
 
@@ -84,7 +84,7 @@ async def carry_along(store: Store, before: Port, after: Port) -> tuple[list[Com
     """
     uses = await uses_of(store, before.id)
     if uses.subports and after.parent is not None:
-        raise Invalid(f"port {before.name!r} has subports, so it can't be one: choose another port")
+        raise Invalid(f"port {before.name!r} has subports, so it can't be one", "choose another port")
     compares, writes = _moves(await _read(store, list(uses.subports.values())[:MOVED_AT_ONCE]), after)
     return [uses.unchanged, *compares], writes
 

@@ -53,7 +53,7 @@ class Gateways(InProject):
         """
         _check_hosts(hosts)
         if not hosts and (addresses or mac is not None):
-            raise Invalid("only a router with gateway hosts has its own external address: name the hosts")
+            raise Invalid("only a router with gateway hosts has its own external address", "name the hosts")
         given = None if mac is None else checks.mac(mac)
         of, _ = await self._resolve(Router, router)
         choices = _choices(self.store, addresses)
@@ -146,7 +146,7 @@ def _choices(store: Store, addresses: Sequence[str]) -> dict[int, AddressChoice]
         return {version: AddressChoice(store, version) for version in (4, 6)}
     asked = [spelling.address(each) for each in addresses]
     if len({each.version for each in asked}) < len(asked):
-        raise Invalid("a router has one external address of each IP version: leave out the others")
+        raise Invalid("a router has one external address of each IP version", "leave out the others")
     return {each.version: AddressChoice(store, each.version, str(each)) for each in asked}
 
 
@@ -160,7 +160,9 @@ def _kept(before: RouterGateway | None, version: int, asked: Sequence[str]) -> F
 def _check_hosts(hosts: Sequence[str]) -> None:
     """Raises Invalid for gateway hosts that can't be."""
     if len(hosts) > MAX_HOSTS:
-        raise Invalid(f"{len(hosts)} gateway hosts are too many: {MAX_HOSTS} is the most")
+        raise Invalid(f"{len(hosts)} gateway hosts are too many", f"{MAX_HOSTS} is the most")
     twice = next((host for host in hosts if hosts.count(host) > 1), None)
     if twice is not None:
-        raise Invalid(f"gateway host {twice!r} is named twice: name each once, the first that lives is used")
+        raise Invalid(
+            f"gateway host {twice!r} is named twice", "name each once, the first that lives is used"
+        )

@@ -147,8 +147,8 @@ class Interfaces(InProject):
         beside = {each.router for each in view.interfaces} - {state.router.id}
         if len(beside) > MAX_BESIDE:
             raise Invalid(
-                f"network {view.network.name!r} has {len(beside)} routers besides: {MAX_BESIDE} is the most, "
-                "so put another network between"
+                f"network {view.network.name!r} has {len(beside)} routers besides",
+                f"{MAX_BESIDE} is the most, so put another network between",
             )
         leading = {state.router.id}
         for id in sorted(beside):
@@ -205,8 +205,8 @@ class Interfaces(InProject):
         """The address that was asked for, or the gateway. Raises Taken, Invalid."""
         if asked is None and subnet.gateway is None:
             raise Invalid(
-                f"subnet {subnet.prefix} has no gateway, which a router's address is by default: "
-                "choose --address, or give the subnet a gateway"
+                f"subnet {subnet.prefix} has no gateway, which a router's address is by default",
+                "choose --address, or give the subnet a gateway",
             )
         requested = spelling.address(subnet.gateway or "" if asked is None else asked)
         address = str(requested)
@@ -235,7 +235,7 @@ def _own_records(interface: RouterInterface, others: RouterState) -> Records:
 def _refuse_outside(view: NetworkView, subnet: Subnet, address: IPAddress) -> None:
     """Raises Invalid, Taken for an address outside, unless it is the gateway and nothing else can have it."""
     if str(address) != subnet.gateway:
-        raise Invalid(f"address {address} lies outside {subnet.prefix}: choose one inside")
+        raise Invalid(f"address {address} lies outside {subnet.prefix}", "choose one inside")
     way_out = f"choose an --address in {subnet.prefix}"
     for other in view.subnets:
         if address in checks.prefix(other.prefix):

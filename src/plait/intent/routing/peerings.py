@@ -52,7 +52,7 @@ class Peerings(InProject):
             of, _ = await self._resolve(Router, router)
             other = await find_router(self.store, self.project, peer)
             if of.id == other.id:
-                raise Invalid(f"router {of.name!r} can't be joined to itself: name another router")
+                raise Invalid(f"router {of.name!r} can't be joined to itself", "name another router")
             planned = PlannedRouters(self.store)
             state, theirs = await planned.router(of.id), await planned.router(other.id)
             joins = of.id in theirs.asked
@@ -120,8 +120,8 @@ class Peerings(InProject):
             raise Taken(f"router {state.router.name!r} {how} router {name!r}", "nothing is left to do here")
         if len(state.asked) >= MAX_PEERINGS:
             raise Invalid(
-                f"router {state.router.name!r} has {len(state.asked)} peerings, the most that one can have: "
-                "remove one, or put another router between"
+                f"router {state.router.name!r} has {len(state.asked)} peerings, the most that one can have",
+                "remove one, or put another router between",
             )
 
 

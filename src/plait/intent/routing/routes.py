@@ -87,7 +87,7 @@ class Routes(InProject):
         other = await find_router(self.store, self.project, ref)
         mine, theirs = state.router, qualified_name(other, project=state.router.project)
         if other.id == mine.id:
-            raise Invalid(f"router {mine.name!r} can't have a route through itself: name another router")
+            raise Invalid(f"router {mine.name!r} can't have a route through itself", "name another router")
         their_state = await planned.router(other.id)
         if other.id not in state.asked:
             raise Clash(
@@ -115,7 +115,9 @@ class Routes(InProject):
                 f"router {router.name!r} is on {prefix} itself", "choose another prefix, or a longer one"
             )
         if len(router.routes) >= MAX_ROUTES:
-            raise Invalid(f"router {router.name!r} has {len(router.routes)} routes: {MAX_ROUTES} is the most")
+            raise Invalid(
+                f"router {router.name!r} has {len(router.routes)} routes", f"{MAX_ROUTES} is the most"
+            )
 
     async def _is_outside(self, router: Router, route: StaticRoute) -> bool:
         """Whether the next hop is on the router's external network. Raises Clash for its own prefix."""
@@ -141,17 +143,17 @@ class Routes(InProject):
             if own is None:
                 prefixes = ", ".join(each.prefix for each in state.interfaces) or "none"
                 raise Invalid(
-                    f"next hop {hop} lies in no subnet of router {state.router.name!r} ({prefixes}): "
-                    "choose an address of one, or --via a router that it is joined to"
+                    f"next hop {hop} lies in no subnet of router {state.router.name!r} ({prefixes})",
+                    "choose an address of one, or --via a router that it is joined to",
                 )
             if own.address == hop:
                 raise Invalid(
-                    f"next hop {hop} is router {state.router.name!r} itself: choose another address"
+                    f"next hop {hop} is router {state.router.name!r} itself", "choose another address"
                 )
             if own.version == 4 and is_reserved(checks.ip(hop), checks.prefix(own.prefix)):
-                raise Invalid(f"next hop {hop} is not a usable address in {own.prefix}: choose another")
+                raise Invalid(f"next hop {hop} is not a usable address in {own.prefix}", "choose another")
             if hop in routers:
                 raise Invalid(
-                    f"next hop {hop} is another router, which can't share the load with other next hops: "
-                    "give it alone, or leave it out"
+                    f"next hop {hop} is another router, which can't share the load with other next hops",
+                    "give it alone, or leave it out",
                 )

@@ -71,8 +71,8 @@ def check(spec: BackendSpec) -> None:
     """Raise Invalid for a weight or ports that no backend can have."""
     if not 1 <= spec.weight <= MAX_WEIGHT:
         raise Invalid(
-            f"weight {spec.weight} is out of range: choose 1 to {MAX_WEIGHT}, or drain the backend to give "
-            "it no new connections"
+            f"weight {spec.weight} is out of range",
+            f"choose 1 to {MAX_WEIGHT}, or drain the backend to give it no new connections",
         )
     checks.at_most(MAX_PORTS, spec.ports or (), "ports", "a backend")
 
@@ -117,12 +117,13 @@ def at_port(of: Service, at: Port, uses: int) -> Backend:
         )
     if not at.ips:
         raise Invalid(
-            f"port {at.name!r} has no address that service {of.name!r} could forward to: give it one"
+            f"port {at.name!r} has no address that service {of.name!r} could forward to", "give it one"
         )
     if not _share_family(at.ips, of.ips):
         raise Invalid(
             f"port {at.name!r} has {', '.join(at.ips)} and service {of.name!r} {', '.join(of.ips)}, "
-            "which are not of one family: give the port an address of the service's"
+            "which are not of one family",
+            "give the port an address of the service's",
         )
     return Backend(service=of.id, port=at.id, network=at.network, ips=at.ips, slots=(0,))
 
@@ -132,11 +133,11 @@ def at_addresses(of: Service, ips: tuple[str, ...]) -> Backend:
     backend = Backend(service=of.id, ips=ips, slots=(0,))
     if not _share_family(ips, of.ips):
         raise Invalid(
-            f"backend {backend.key} and service {of.name!r} at {', '.join(of.ips)} are not of one family: "
-            "choose an address of the service's IP version"
+            f"backend {backend.key} and service {of.name!r} at {', '.join(of.ips)} are not of one family",
+            "choose an address of the service's IP version",
         )
     if not set(ips).isdisjoint(of.ips):
-        raise Invalid(f"backend {backend.key} is service {of.name!r} itself: choose a machine's address")
+        raise Invalid(f"backend {backend.key} is service {of.name!r} itself", "choose a machine's address")
     return backend
 
 

@@ -291,4 +291,4 @@ def _check_ports(of: Service, ports: Iterable[ServicePort] | None) -> None:
     has = [f"{each.number}/{each.protocol}" for each in of.ports]
     for each in ports or ():
         if (asked := f"{each.number}/{each.protocol}") not in has:
-            raise Invalid(f"service {of.name!r} has no port {asked}: choose among {', '.join(has)}")
+            raise Invalid(f"service {of.name!r} has no port {asked}", f"choose among {', '.join(has)}")

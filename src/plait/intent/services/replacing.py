@@ -91,7 +91,7 @@ class Replacing:
             try:
                 key = await self._key_of(spec, ids)
                 if self._wanted.setdefault(key, spec) is not spec:
-                    raise Invalid(f"backend {spec.port or key} is in the list twice: name it once")
+                    raise Invalid(f"backend {spec.port or key} is in the list twice", "name it once")
             except (IntentError, Invalid) as error:
                 self._refusals.append((spec, error))
 
@@ -105,7 +105,7 @@ class Replacing:
 
     async def _key_of(self, spec: BackendSpec, ids: Mapping[str, str]) -> str:
         if (spec.port is None) == (not spec.addresses):
-            raise Invalid("a backend is either a port or addresses: name one of them")
+            raise Invalid("a backend is either a port or addresses", "name one of them")
         if spec.port is None:
             return Backend(
                 service=self._service.id,

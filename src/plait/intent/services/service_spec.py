@@ -64,7 +64,7 @@ class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):
         if check is not None and (before is None or before.check is not check):
             before = HealthCheck(check)
         if before is None:
-            raise Invalid("this setting needs a health check: choose one with --health")
+            raise Invalid("this setting needs a health check", "choose one with --health")
         if "interval_ms" in wanted:
             wanted.setdefault("timeout_ms", min(before.timeout_ms, max(1, wanted["interval_ms"])))
         return msgspec.structs.replace(before, **wanted)
@@ -75,7 +75,7 @@ def parse_port(text: str) -> ServicePort:
     rest, equals, name = text.strip().partition("=")
     numbers, slash, protocol = rest.partition("/")
     number, colon, target = numbers.partition(":")
-    unreadable = Invalid(f"port {text!r} can't be read: write it like 80, 80:8080 or 80:8080/tcp=http")
+    unreadable = Invalid(f"port {text!r} can't be read", "write it like 80, 80:8080 or 80:8080/tcp=http")
     if (colon and not target) or (slash and not protocol) or (equals and not name):
         raise unreadable
     if not all(each.isascii() and each.isdigit() and len(each) <= 5 for each in (number, target or number)):
@@ -83,10 +83,12 @@ def parse_port(text: str) -> ServicePort:
     try:
         chosen = spelling.protocol(protocol or "tcp").protocol
     except Invalid:
-        raise Invalid(f"protocol {protocol!r} of port {text!r} is unknown: choose tcp, udp or sctp") from None
+        raise Invalid(
+            f"protocol {protocol!r} of port {text!r} is unknown", "choose tcp, udp or sctp"
+        ) from None
     if name and not _PORT_NAME.match(name):
         raise Invalid(
-            f"port name {name!r} is no service name: use 1 to 15 letters, digits and '-' (RFC 6335, 5.1)"
+            f"port name {name!r} is no service name", "use 1 to 15 letters, digits and '-' (RFC 6335, 5.1)"
         )
     return ServicePort(chosen, int(number), int(target or number), name)
 
@@ -97,14 +99,15 @@ def parse_health(text: str) -> HealthCheckChange:
     try:
         check = Check(kind.lower())
     except ValueError:
-        raise Invalid(f"health check {text!r} is unknown: choose tcp, http, http:PATH or udp") from None
+        raise Invalid(f"health check {text!r} is unknown", "choose tcp, http, http:PATH or udp") from None
     if path.startswith("//"):
         beyond = "/" + path[2:].partition("/")[2]
         raise Invalid(
-            f"health check {text!r} is a URL: every backend is probed at its own address, write http:{beyond}"
+            f"health check {text!r} is a URL",
+            f"every backend is probed at its own address, write http:{beyond}",
         )
     if colon and check is not Check.HTTP:
-        raise Invalid(f"health check {text!r} has a path, which means nothing for {check}: choose http")
+        raise Invalid(f"health check {text!r} has a path, which means nothing for {check}", "choose http")
     return HealthCheckChange(check=check, path=path if colon else UNSET)
 
 
@@ -112,23 +115,26 @@ def check(service: Service) -> None:
     """Raise Invalid if a service has an impossible setting."""
     label = f"service {service.name!r}"
     if not service.ports:
-        raise Invalid(f"{label} has no port: give one with --port, like 80:8080/tcp")
+        raise Invalid(f"{label} has no port", "give one with --port, like 80:8080/tcp")
     checks.at_most(MAX_PORTS, service.ports, "ports", label)
     checks.at_most(MAX_ALIASES, service.aliases, "aliases", label)
     named = [(port.name.lower(), port.protocol) for port in service.ports if port.name]
     twice = next((name for name, protocol in named if named.count((name, protocol)) > 1), None)
     if twice is not None:
-        raise Invalid(f"{label} has two ports called {twice!r}: choose another name for one")
+        raise Invalid(f"{label} has two ports called {twice!r}", "choose another name for one")
     for name in (service.name, *service.aliases):
         checks.domain(name)
         if name.lower().startswith(TASKS):
-            raise Invalid(f"name {name!r} means all endpoints of a service: choose one without {TASKS!r}")
+            raise Invalid(f"name {name!r} means all endpoints of a service", f"choose one without {TASKS!r}")
     for version, of_version in ((4, "."), (6, ":")):
         several = [address for address in service.ips if of_version in address]
         if len(several) > 1:
-            raise Invalid(f"{label} would have {', '.join(several)}: one address of IPv{version} is the most")
+            raise Invalid(
+                f"{label} would have {', '.join(several)}", f"one address of IPv{version} is the most"
+            )
     if service.health is not None and service.checked_port is None:
         raise Invalid(
             f"{label} has no {service.health.protocol} port that health check {service.health.check} "
-            "could probe: name one with --health-port"
+            "could probe",
+            "name one with --health-port",
         )

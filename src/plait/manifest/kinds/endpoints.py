@@ -77,7 +77,7 @@ class AddressedObject(NamedObject):
         for ref in self.subnets:
             found = find_subnets(world, [self.network], ref)
             if not found:
-                raise Invalid(f"network {self.network!r} has no subnet {ref!r}: name one of its subnets")
+                raise Invalid(f"network {self.network!r} has no subnet {ref!r}", "name one of its subnets")
             fitting = [each for each in present if each not in addresses and covers(found[0].prefix, each)]
             if fitting:
                 addresses.append(fitting[0])
@@ -128,7 +128,7 @@ class PortObject(_AllFields, AddressedObject):
     def canonical(self, world: ObjectIndex) -> Self:
         if self.parent is not None and (self.host or self.device):
             raise Invalid(
-                f"a subport has the host and the device of its parent {self.parent!r}: leave them out"
+                f"a subport has the host and the device of its parent {self.parent!r}", "leave them out"
             )
         annexes: dict[str, Any] = {name: each.of(each.record()) for name, each in self.annexes.items()}
         pairs = canonical_pairs(map(parse_pair, self.address_pairs), self.mac or "")
@@ -183,7 +183,7 @@ class ServiceObject(ServiceFields, AddressedObject):
     def canonical(self, world: ObjectIndex) -> Self:
         if self.addresses == () and not self.subnets:
             raise Invalid(
-                "a service needs addresses: name some, or leave them out and have a subnet for them"
+                "a service needs addresses", "name some, or leave them out and have a subnet for them"
             )
         return replace(super().canonical(world), **_check_fields(self._check()))
 
@@ -228,7 +228,7 @@ class ServiceObject(ServiceFields, AddressedObject):
             for name in ("health_port", "interval", "timeout", "rise", "fall"):
                 if getattr(self, name) != getattr(ServiceObject, name):
                     raise Invalid(
-                        f"{name.replace('_', '-')} belongs to a health check: choose one with 'health'"
+                        f"{name.replace('_', '-')} belongs to a health check", "choose one with 'health'"
                     )
             return None
         times = {"interval_ms": self.interval, "timeout_ms": self.timeout}

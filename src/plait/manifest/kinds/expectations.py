@@ -32,7 +32,7 @@ def parse_end(text: str) -> ExpectedEnd:
     found = _END.fullmatch(text.strip())
     if found is None:
         raise Invalid(
-            f"{text!r} can't be read: write it like db:5432, db:53/udp, db:icmp or [2001:db8::1]:443"
+            f"{text!r} can't be read", "write it like db:5432, db:53/udp, db:icmp or [2001:db8::1]:443"
         )
     end = ExpectedEnd(found["kind"] or "", found["bracketed"] or found["v6"] or found["name"])
     if (packets := found["packets"]) is None:
@@ -42,7 +42,7 @@ def parse_end(text: str) -> ExpectedEnd:
     known, ports = (listed := spelling.packets(None, packets))[0]
     if listed[1:] or ports is None or not 1 <= ports[0] <= ports[1] <= MAX_NUMBER:
         raise Invalid(
-            f"{packets!r} is not one port or range: choose from 1 to {MAX_NUMBER}, like 80 or 80-90"
+            f"{packets!r} is not one port or range", f"choose from 1 to {MAX_NUMBER}, like 80 or 80-90"
         )
     return end._replace(
         protocol=Protocol.TCP if known.protocol is Protocol.ANY else known.protocol, ports=ports
@@ -51,13 +51,13 @@ def parse_end(text: str) -> ExpectedEnd:
 
 def _source(text: str) -> str:
     if (end := parse_end(text)).protocol is not Protocol.ANY:
-        raise Invalid(f"{text!r} has a port or protocol, which only destinations have: write {end.name}")
+        raise Invalid(f"{text!r} has a port or protocol, which only destinations have", f"write {end.name}")
     return text.strip()
 
 
 def _reached(text: str) -> str:
     if parse_end(text).protocol is Protocol.ANY:
-        raise Invalid(f"{text!r} has no port: write it like db:5432, db:53/udp or db:icmp")
+        raise Invalid(f"{text!r} has no port", "write it like db:5432, db:53/udp or db:icmp")
     return text.strip()
 
 

@@ -50,9 +50,9 @@ class FloatingObject(FloatingFields, NamedObject):
 
     def canonical(self, world: ObjectIndex) -> Self:
         if self.inside is not None and self.port is None:
-            raise Invalid(f"inside address {self.inside} belongs to a port: name it, too")
+            raise Invalid(f"inside address {self.inside} belongs to a port", "name it, too")
         if self.v6 and self.address is not None and ":" not in self.address:
-            raise Invalid(f"address {self.address} is not an IPv6 address: leave out the address or v6")
+            raise Invalid(f"address {self.address} is not an IPv6 address", "leave out the address or v6")
         return replace(self, v6=self.v6 and self.address is None)
 
     async def create(self, intent: Intent) -> None:
@@ -144,7 +144,9 @@ class PublishedObject(ManifestObject):
     def identified(self, world: ObjectIndex) -> Iterable[Self]:
         numbers = parse_numbers(self.number)
         if self.name is not None and len(numbers) > 1:
-            raise Invalid(f"{self.number} are {len(numbers)} ports, which can't have one name: leave it out")
+            raise Invalid(
+                f"{self.number} are {len(numbers)} ports, which can't have one name", "leave it out"
+            )
         placed = replace(self, network=self.network and external(self.network, world))
         if self.address is not None:
             placed = placed._at_floating(self.address, world)
@@ -162,7 +164,7 @@ class PublishedObject(ManifestObject):
             address = table.address(ref)
             ref = next((name for name, each in floating.items() if each.address == address), ref)
         if ref in floating and self.network not in (None, floating[ref].network):
-            raise Invalid(f"floating IP {ref} is not on network {self.network!r}: leave out the network")
+            raise Invalid(f"floating IP {ref} is not on network {self.network!r}", "leave out the network")
         return replace(self, address=ref, network=None)
 
     def inheritance(self, wanted: Self, world: ObjectIndex) -> Self:

@@ -105,7 +105,7 @@ class GroupObject(GroupFields, NamedObject):
 def _family(text: str) -> int:
     version = text.lower().removeprefix("ip").removeprefix("v")
     if version not in ("4", "6"):
-        raise Invalid(f"family {text!r} does not exist: choose 4 or 6, or leave it out for both")
+        raise Invalid(f"family {text!r} does not exist", "choose 4 or 6, or leave it out for both")
     return int(version)
 
 
@@ -222,7 +222,7 @@ class RuleObject(ManifestObject):
         lists: list[Sequence[Any]] = [spelling.packets(self.protocol, self.port, of_domain=bool(self.domain))]
         lists += ([None] if each is None else list(dict.fromkeys(each.split(","))) for each in sides)
         if (count := prod(map(len, lists))) > MAX_COMBINATIONS:
-            raise Invalid(f"the lists expand to {count:,} rules: use ranges of ports, or an address group")
+            raise Invalid(f"the lists expand to {count:,} rules", "use ranges of ports, or an address group")
         for index, (packets, cidr, group, addresses, domain) in enumerate(product(*lists)):
             name = self.name and rule_name(numbered_name(self.name, index))
             rule = replace(self, name=name, cidr=cidr, group=group, addresses=addresses, domain=domain)
@@ -240,7 +240,7 @@ class RuleObject(ManifestObject):
         known = packets.known
         family = self.family or known.family
         if known.family not in (None, family):
-            raise Invalid(f"protocol {self.protocol} is of IPv{known.family}: leave out the family")
+            raise Invalid(f"protocol {self.protocol} is of IPv{known.family}", "leave out the family")
         port = None if packets.ports is None else _range_text(*packets.ports)
         rule = replace(self, protocol=str(known.protocol), port=port, family=family)
         if self.icmp_type is not None:
@@ -248,11 +248,11 @@ class RuleObject(ManifestObject):
             rule = rule._of_icmp(spelling.icmp(self.icmp_type, family or of_prefix))
         if rule == RuleObject(owner=self.owner, name=MEMBERS_RULE, protocol=Protocol.ANY, group=self.owner):
             raise Invalid(
-                f"a group has the rule {MEMBERS_RULE!r} unless it is isolated: write 'isolated: false'"
+                f"a group has the rule {MEMBERS_RULE!r} unless it is isolated", "write 'isolated: false'"
             )
         while rule.name is None and rule.key in world.stated:
             if rule.twins == MAX_TWINS:
-                raise Invalid(f"the group has this rule more than {MAX_TWINS} times: once is enough")
+                raise Invalid(f"the group has this rule more than {MAX_TWINS} times", "once is enough")
             rule = replace(rule, twins=rule.twins + 1)
         return rule
 
@@ -331,11 +331,11 @@ class ConnectionObject(ManifestObject):
 
     def identified(self, world: ObjectIndex) -> Iterable[Self]:
         if sorted((len(self.connect), len(self.disconnect))) != [0, 2]:
-            raise Invalid("a connection has two ends: write 'connect: [A, B]' or 'disconnect: [A, B]'")
+            raise Invalid("a connection has two ends", "write 'connect: [A, B]' or 'disconnect: [A, B]'")
         near, far = (_ends(ref, world) for ref in self.ends)
         egress = {end for ref in self.egress or () for end in _ends(ref, world)}
         if not egress <= ({*near, *far} if self.connect else set()):
-            raise Invalid("egress names a group or port that is not connected here: leave it out")
+            raise Invalid("egress names a group or port that is not connected here", "leave it out")
         pairs = sorted({tuple(sorted(each)) for each in product(near, far)})
         pairs = [each for each in pairs if each[0] != each[1]] or pairs
         if self.disconnect:
@@ -373,11 +373,11 @@ def _ends(ref: str, world: ObjectIndex) -> list[str]:
     is_container = PORT + ref in of_containers
     if len(found) > 1:
         kind = "container" if is_container else "port"
-        raise Invalid(f"{ref!r} is a group and a {kind}: write {GROUP}{ref} or {kind}:{ref}")
+        raise Invalid(f"{ref!r} is a group and a {kind}", f"write {GROUP}{ref} or {kind}:{ref}")
     if not found or (is_container and found == [PORT + ref]):
         found = of_containers
     if not found:
-        raise Invalid(f"there is no group and no port {ref!r}: describe it, or correct the name")
+        raise Invalid(f"there is no group and no port {ref!r}", "describe it, or correct the name")
     return found
 
 

@@ -47,7 +47,7 @@ class NumberedObject(NamedObject):
         """Return the arguments of `set`. Raises Invalid."""
         if self.vni != before.vni:
             raise Invalid(
-                f"VNI {before.vni} can't become {self.vni}: leave it out, or create another {self.kind}"
+                f"VNI {before.vni} can't become {self.vni}", f"leave it out, or create another {self.kind}"
             )
         return differing(self._settings(), before._settings())
 
@@ -74,9 +74,9 @@ class NetworkObject(NetworkFields, NumberedObject):
 
     def canonical(self, world: ObjectIndex) -> Self:
         if self.segments and self.physical is not None:
-            raise Invalid("segments replace physical and vlan: leave these out")
+            raise Invalid("segments replace physical and vlan", "leave these out")
         if self.vlan is not None and self.physical is None:
-            raise Invalid(f"VLAN {self.vlan} is on no physical network: name one by 'physical'")
+            raise Invalid(f"VLAN {self.vlan} is on no physical network", "name one by 'physical'")
         return self._on(self.places)
 
     def _on(self, segments: tuple[str, ...]) -> Self:
@@ -231,12 +231,12 @@ class InterfaceObject(ManifestObject):
         found = [each for each in found if each.key in world.stated] or found
         if len(found) > 1:
             owners = " and ".join(sorted(each.owner for each in found))
-            raise Invalid(f"subnet {self.subnet} is in networks {owners}: name the network, too")
+            raise Invalid(f"subnet {self.subnet} is in networks {owners}", "name the network, too")
         if not found and not (self.network and self.subnet):
             found = list(world.section(SubnetObject, self.network or self.subnet).values())
         if not found:
             missing = repr(self.subnet) if self.subnet else f"in network {self.network!r}"
-            raise Invalid(f"there is no subnet {missing}: name a subnet, or a network that has some")
+            raise Invalid(f"there is no subnet {missing}", "name a subnet, or a network that has some")
         return [replace(self, network=each.owner, subnet=each.prefix) for each in found]
 
     def canonical(self, world: ObjectIndex) -> Self:

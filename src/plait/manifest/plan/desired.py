@@ -112,8 +112,8 @@ def _refuse_unnamed(objects: Objects, stated: Mapping[ObjectKey, Statement], pro
             continue
         if lost := sorted(set(before.containers) - _named_containers([after]) - named):
             raise statement.place.error(
-                f"--prune would take {some('container', lost)} out of {key}, and so out of its filter: "
-                "list its 'containers', or write 'containers: []'"
+                f"--prune would take {some('container', lost)} out of {key}, and so out of its filter",
+                "list its 'containers', or write 'containers: []'",
             )
 
 
@@ -143,7 +143,7 @@ def _refuse_blanks(blanks: Sequence[BlankKey], actual: Objects, wanted: Objects)
         if blank.key is not None and blank.key in actual and actual[blank.key] != wanted[blank.key]:
             harm.append(f"reset {blank.key}")
         if harm:
-            raise blank.place.error(f"nothing is described here, which would {harm[0]}: {blank.way_out}")
+            raise blank.place.error(f"nothing is described here, which would {harm[0]}", blank.way_out)
 
 
 def _identified(
@@ -158,12 +158,14 @@ def _identified(
         if thing.key in stated:
             first = stated[thing.key].place
             raise statement.place.error(
-                f"{thing.key} is in {first.file}:{first.line} already: describe it once"
+                f"{thing.key} is in {first.file}:{first.line} already", "describe it once"
             )
         stated[thing.key] = statement
         world.stated.add(thing.key)
     if len(stated) > MAX_OBJECTS:
-        raise statement.place.error(f"the files have more than {MAX_OBJECTS:,} objects: apply fewer at once")
+        raise statement.place.error(
+            f"the files have more than {MAX_OBJECTS:,} objects", "apply fewer at once"
+        )
     return things
 
 
@@ -175,7 +177,7 @@ def _refuse_unknown(thing: ManifestObject, statement: Statement, world: ObjectIn
                 or "describe it, or correct the name"
             )
             place = statement.given.get(field, statement.place)
-            raise place.error(f"there is no {key.kind} {key.name!r} in the files or the project: {way_out}")
+            raise place.error(f"there is no {key.kind} {key.name!r} in the files or the project", way_out)
 
 
 def _completed(

@@ -48,7 +48,7 @@ def checked(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> 
         ):
             continue
         if not stated.from_ or not (stated.reaches or stated.never):
-            raise statement.place.error("nothing is expected: write 'from', and 'reaches' or 'never'")
+            raise statement.place.error("nothing is expected", "write 'from', and 'reaches' or 'never'")
         claims = (
             *(("reaches", each, _against_reaches) for each in stated.reaches),
             *(("never reaches", each, _against_never) for each in stated.never),
@@ -180,7 +180,7 @@ def _ends(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> tupl
         raise _unknown(judge, source)
     targets = _targets(judge, target)
     if any(map(_is_outside, sources)) and any(_is_outside(each.party) for each in targets):
-        raise Invalid(f"{source.name} and {target.name} are both outside: name one end in the project")
+        raise Invalid(f"{source.name} and {target.name} are both outside", "name one end in the project")
     if target.name == INTERNET and any(_is_outside(each.party) for each in targets):
         named = judge.named(domains.ANY_NAME)[1:]
         targets += (_Target(each, target.protocol, target.ports) for each in named)
@@ -252,4 +252,4 @@ def _unknown(judge: ProjectJudge, end: ExpectedEnd) -> Invalid:
     )
     way_out = suggestion(end.name, set(known) - {end.name}) or "describe it, or correct the name"
     kinds = end.kind or "group, container, port or service"
-    return Invalid(f"there is no {kinds} {end.name!r} in the files or the project: {way_out}")
+    return Invalid(f"there is no {kinds} {end.name!r} in the files or the project", way_out)

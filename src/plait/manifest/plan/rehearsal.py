@@ -145,7 +145,7 @@ class Rehearsal:
             await self._retry()
         for needed, steps in self._waiting.items():
             self._refused[steps[0].key] = Invalid(
-                f"it waits for {needed}, which waits in turn: break the cycle"
+                f"it waits for {needed}, which waits in turn", "break the cycle"
             )
             raise self._first_refusal()
 

@@ -43,5 +43,5 @@ def _ranges_with_colons(statements: Sequence[Statement]) -> Iterator[str]:
         low, high = sorted((first, last))
         remedy = f"write {low}-{high} for the range, or {last} for the port that {first} is mapped to"
         if (first, last) in mappings or first > last:
-            raise place.error(f"{ports} may be a range or a mapping: {remedy}")
+            raise place.error(f"{ports} may be a range or a mapping", remedy)
         yield f"{place}: {ports} are a range of {last - first + 1:,} ports: {remedy}"

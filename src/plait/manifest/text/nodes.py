@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from plait.model.checks import Invalid
+from plait.model.messages import Message
 
 MAX_DEPTH = 32
 MAX_VALUES = 1_000_000
@@ -23,19 +24,21 @@ _TAGS = {None, "!", *(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "fl
 _MERGE = "<<"
 _CONTROL = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _JSON_ESCAPE = re.compile(r"\\\\|(\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2})", re.IGNORECASE)
-_TEMPLATE = "the line has a placeholder of a template: fill the template in first"
+_TEMPLATE = Message("the line has a placeholder of a template", "fill the template in first")
 _CONFLICT = re.compile(r"^(<{7}|>{7})( |$)")
 _SLIPS = {
-    r"^[ -]*\t": "the line is indented by a tab, which YAML forbids: use spaces",
-    r"\xa0": "the line has a no-break space, as web pages do: type a plain one",
-    r"^```": "the line is a fence of Markdown: remove it",
-    r"^\s*/[/*]": "the line is a comment of another language: begin it with #",
+    r"^[ -]*\t": Message("the line is indented by a tab, which YAML forbids", "use spaces"),
+    r"\xa0": Message("the line has a no-break space, as web pages do", "type a plain one"),
+    r"^```": Message("the line is a fence of Markdown", "remove it"),
+    r"^\s*/[/*]": Message("the line is a comment of another language", "begin it with #"),
     r"(?<![\"'])(\{\{|\{%)|[\[{,].*\$\{": _TEMPLATE,
     r"(?:[\[,]\s*|:\s+)(?P<value>::[0-9a-fA-F:./]*)\s*(?:[,\]}]|$)": (
-        r'YAML reads no value that begins with a colon between brackets: write "\g<value>" in quotes'
+        Message(
+            r"YAML reads no value that begins with a colon between brackets", r'write "\g<value>" in quotes'
+        )
     ),
     r"[\[{,\s](?P<value>[0-9a-fA-F:]+::)\s*(?:[,\]}]|$)": (
-        r'YAML reads no value that ends with a colon: write "\g<value>" in quotes'
+        Message(r"YAML reads no value that ends with a colon", r'write "\g<value>" in quotes')
     ),
 }
 """Causes of syntax errors that the parser does not name, and may notice a line later."""
@@ -57,11 +60,15 @@ class Position(NamedTuple):
         path = f"{self.path}[{step}]" if isinstance(step, int) else f"{self.path}.{step}".removeprefix(".")
         return Position(self.file, node.line, path)
 
-    def error(self, problem: object) -> "Misstated":
-        message = f"{self}: {problem}"
-        if len(message) > _LONGEST_MESSAGE:
-            message = f"{message[: _LONGEST_MESSAGE // 2]} ... {message[-_LONGEST_MESSAGE // 2 :]}"
-        return Misstated(message if message.isprintable() else repr(message)[1:-1], self)
+    def error(self, problem: object, remedy: str = "") -> "Misstated":
+        """`problem` may be an error, with its own remedy."""
+        whole = Message(str(problem), remedy) if remedy else Message.quoting(problem)
+        line = f"{self}: {whole}"
+        if len(line) > _LONGEST_MESSAGE:
+            line = f"{line[: _LONGEST_MESSAGE // 2]} ... {line[-_LONGEST_MESSAGE // 2 :]}"
+        return Misstated(
+            Message.ending_in(line if line.isprintable() else repr(line)[1:-1], whole.remedy), self
+        )
 
 
 class Misstated(Invalid):
@@ -102,7 +109,7 @@ class YamlParser:
         self._file, self._anchors = file, {}
         if control := _CONTROL.search(text):
             place = Position(file, text.count("\n", 0, control.start()) + 1)
-            raise place.error(f"character {control[0]!r} is not text: remove it, or save the file as UTF-8")
+            raise place.error(f"character {control[0]!r} is not text", "remove it, or save the file as UTF-8")
         self._events = yaml.parse(_as_yaml(text), _LOADER)
         try:
             found = [self._node(event, 0) for event in self._events if isinstance(event, yaml.NodeEvent)]
@@ -114,14 +121,16 @@ class YamlParser:
         place = Position(self._file, event.start_mark.line + 1)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
-                raise place.error(f"alias *{event.anchor} has no anchor that ends before it: write one above")
+                raise place.error(
+                    f"alias *{event.anchor} has no anchor that ends before it", "write one above"
+                )
             node, size = self._anchors[event.anchor]
             self._count(size, place)
             return node
         if event.tag not in _TAGS and event.tag not in self._own_tags:
-            raise place.error(f"tag {event.tag!r} has no meaning here: write the value itself")
+            raise place.error(f"tag {event.tag!r} has no meaning here", "write the value itself")
         if depth > MAX_DEPTH:
-            raise place.error(f"values are nested more than {MAX_DEPTH} deep: close the brackets")
+            raise place.error(f"values are nested more than {MAX_DEPTH} deep", "close the brackets")
         before = self._values
         self._count(1 + len(getattr(event, "value", "")) // _CHARACTERS_OF_A_VALUE, place)
         if isinstance(event, yaml.ScalarEvent):
@@ -154,9 +163,13 @@ class YamlParser:
             if isinstance(key.value, dict):
                 raise place.error(_TEMPLATE)
             if not isinstance(key.value, str):
-                raise place.error("the key is not text: write a name before the colon, in quotes if need be")
+                raise place.error(
+                    "the key is not text", "write a name before the colon, in quotes if need be"
+                )
             if key.value in found:
-                raise place.error(f"{key.value!r} is in line {found[key.value].line} already: write it once")
+                raise place.error(
+                    f"{key.value!r} is in line {found[key.value].line} already", "write it once"
+                )
             value = next(children)
             is_folded = value.is_folded or (value.is_plain and value.line > key.line)
             found[key.value] = Node(value.value, key.line, value.is_blank, value.tag, is_folded=is_folded)
@@ -164,7 +177,7 @@ class YamlParser:
             for each in merged.value if isinstance(merged.value, list) else [merged]:
                 if not isinstance(each.value, dict):
                     raise Position(self._file, merged.line).error(
-                        f"{_MERGE} merges mappings: name one, like *usual"
+                        f"{_MERGE} merges mappings", "name one, like *usual"
                     )
                 found.update({name: node for name, node in each.value.items() if name not in found})
         return found
@@ -173,7 +186,7 @@ class YamlParser:
         self._values += values
         if self._values > MAX_VALUES:
             raise place.error(
-                f"the files have more than {MAX_VALUES:,} values, with all aliases: apply fewer"
+                f"the files have more than {MAX_VALUES:,} values, with all aliases", "apply fewer"
             )
 
 
@@ -195,17 +208,19 @@ def _syntax_error(file: str, text: str, error: yaml.MarkedYAMLError) -> Misstate
     for number, line in enumerate(lines, 1):
         if _CONFLICT.match(line):
             return Position(file, number).error(
-                "the line marks a conflict in git: resolve it, and remove the markers"
+                "the line marks a conflict in git", "resolve it, and remove the markers"
             )
     is_json = text.lstrip().startswith("{")  # Between brackets, tabs are allowed.
     for near in (index, max(index - 1, 0)):
-        for slip, problem in _SLIPS.items():
+        for slip, message in _SLIPS.items():
             line = lines[near][:_LONGEST_MESSAGE]
             if found := re.search(slip, line.lstrip() if is_json else line):
-                return Position(file, near + 1).error(found.expand(problem))
+                return Position(file, near + 1).error(message.problem, found.expand(message.remedy))
     begun = (
         f" {error.context} from line {error.context_mark.line + 1}"
         if error.context and error.context_mark
         else ""
     )
-    return place.error(f"{error.problem}{begun}: check indentation and brackets, or put the value in quotes")
+    return place.error(
+        f"{error.problem}{begun}", "check indentation and brackets, or put the value in quotes"
+    )

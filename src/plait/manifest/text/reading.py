@@ -92,7 +92,7 @@ def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | Bla
         documents = parser.documents(name, text)
         if not documents:
             # A generator that failed leaves an empty file, which must not prune its objects.
-            raise Position(name, 1).error("the file is empty: describe something, or write {} for nothing")
+            raise Position(name, 1).error("the file is empty", "describe something, or write {} for nothing")
         for document in documents:
             reader.document(document, Position(name, document.line))
         if all(map(_is_ignored, documents)):
@@ -174,10 +174,10 @@ class _StatementReader:
             node = nodes.get(name)
             if node is not None and node.is_blank:
                 # A variable of a template was not set; a rule without its `cidr` would allow any address.
-                raise given[name].error("the value is missing: write one, or null for the default")
+                raise given[name].error("the value is missing", "write one, or null for the default")
             if node is None or node.value is None:
                 if field.default is REQUIRED:
-                    raise place.error(f"{name!r} is missing: add it ({field.help.rstrip('.')})")
+                    raise place.error(f"{name!r} is missing", f"add it ({field.help.rstrip('.')})")
             elif field.is_list:
                 values[field.attribute] = tuple(
                     self._value(field, *each) for each in _items(node, given[name])
@@ -186,7 +186,7 @@ class _StatementReader:
                 items = [self._value(field, *each) for each in _items(node, given[name])]
                 if not items:
                     raise given[name].error(
-                        "the list is empty: write a value, or leave the field out for all"
+                        "the list is empty", "write a value, or leave the field out for all"
                     )
                 values[field.attribute] = ",".join(items)
             else:
@@ -199,9 +199,9 @@ class _StatementReader:
             given = {name: place.below(name, each) for name, each in nodes.items()}
             return field.type(**self._values(field.type, nodes, given, place))
         if field.attribute == "user_data" and (node.is_folded or not isinstance(node.value, str)):
-            raise place.error("YAML does not keep these lines as they are: begin with 'user-data: |'")
+            raise place.error("YAML does not keep these lines as they are", "begin with 'user-data: |'")
         if not isinstance(node.value, str):
-            raise place.error(f"this is {_shape(node)}: write one value")
+            raise place.error(f"this is {_shape(node)}", "write one value")
         try:
             return _scalar(field, node.value.removeprefix(self._own) if field.refers_to else node.value)
         except Invalid as error:
@@ -219,17 +219,17 @@ def _port_pairs(kind: type, nodes: Mapping[str, Node], given: Mapping[str, Posit
 def _scalar(field: Field, text: str) -> Any:
     """Return the value of a field. Raises Invalid."""
     if len(text) > MAX_CHARACTERS and not field.attribute.startswith("user_data"):
-        raise Invalid(f"the value has more than {MAX_CHARACTERS:,} characters: shorten it")
+        raise Invalid(f"the value has more than {MAX_CHARACTERS:,} characters", "shorten it")
     if field.parse is not None:
         return field.parse(text)
     if field.type is bool:
         if text.strip().lower() not in TRUTHS:
-            raise Invalid(f"{text!r} is not a boolean: write true or false")
+            raise Invalid(f"{text!r} is not a boolean", "write true or false")
         return TRUTHS[text.strip().lower()]
     if field.type is int:
         number = re.fullmatch(r"\s*([+-]?[0-9]{1,18})(\.0)?\s*", text)
         if number is None:
-            raise Invalid(f"{text!r} is not an integer: write decimal digits only")
+            raise Invalid(f"{text!r} is not an integer", "write decimal digits only")
         return int(number[1])
     if issubclass(field.type, StrEnum):
         return spelling.choice(field.type, text, "value")
@@ -237,13 +237,13 @@ def _scalar(field: Field, text: str) -> Any:
         project, _, name = text.partition("/")
         return f"{checks.name(project, 'project')}/{checks.name(name, field.refers_to)}"
     if not text and field.default != "":
-        raise Invalid("the value is empty: write one, or null for the default")
+        raise Invalid("the value is empty", "write one, or null for the default")
     return text
 
 
 def _mapping(node: Node, place: Position) -> Mapping[str, Node]:
     if isinstance(node.value, str | list):
-        raise place.error(f"this is {_shape(node)}: write a mapping, with lines like 'NAME: ...'")
+        raise place.error(f"this is {_shape(node)}", "write a mapping, with lines like 'NAME: ...'")
     return node.value or {}
 
 
@@ -255,7 +255,7 @@ def _items(node: Node, place: Position) -> Iterator[tuple[Node, Position]]:
         return
     for index, each in enumerate(node.value):
         if each.value is None:
-            raise place.below(index, each).error("the item is empty: write a value, or remove it")
+            raise place.below(index, each).error("the item is empty", "write a value, or remove it")
         if isinstance(each.value, list):
             yield from _items(each, place.below(index, each))
         else:
@@ -278,13 +278,13 @@ def _known(
         if name is None and NAMES.get(plain) in known:
             name = NAMES[plain]
         if name is None and node.is_blank and plain[:1].isdigit():
-            raise place.below(written, node).error("a comma ends a value here: write a list like [80, 443]")
+            raise place.below(written, node).error("a comma ends a value here", "write a list like [80, 443]")
         if name is None:
             way_out = _WAYS_OUT.get(plain) or keyword_question(plain, known) or f"choose {', '.join(known)}"
-            raise place.below(written, node).error(f"there is no such field: {way_out}")
+            raise place.below(written, node).error("there is no such field", way_out)
         if name in found:
             raise place.below(written, node).error(
-                f"{name!r} is in line {found[name].line} already: write it once"
+                f"{name!r} is in line {found[name].line} already", "write it once"
             )
         found[name] = node
     return found
@@ -320,7 +320,7 @@ def as_in_files(nodes: Mapping[str, Node], place: Position) -> dict[str, Node]:
         found["health"] = _joined(health, below, ["check"], ["path"], HEALTH_PARTS)
         for name, part in health.value.items():
             if name in HEALTH_PARTS and found.setdefault(HEALTH_PARTS[name], part) is not part:
-                raise below.error(f"{HEALTH_PARTS[name]!r} is given twice: write it once")
+                raise below.error(f"{HEALTH_PARTS[name]!r} is given twice", "write it once")
     if (members := found.get("members")) is not None and isinstance(members.value, list):
         below = place.below("members", members)
         pairs = (
@@ -346,14 +346,14 @@ def _joined(
     known = [*required, *optional, *others]
     for name in parts:
         if name not in known:
-            raise place.below(name, parts[name]).error(f"there is no such field: choose {', '.join(known)}")
+            raise place.below(name, parts[name]).error("there is no such field", f"choose {', '.join(known)}")
     texts = []
     for name in (*required, *optional):
         part = parts.get(name, Node(None, node.line))
         if isinstance(part.value, str):
             texts.append(part.value)
         elif name in required or part.is_blank or part.value is not None:
-            raise place.error(f"{name!r} needs one value: write it")
+            raise place.error(f"{name!r} needs one value", "write it")
     return node._replace(value=":".join(texts))
 
 
@@ -371,5 +371,5 @@ def _translate_icmp(nodes: dict[str, Node], place: Position) -> None:
             nodes["icmp_type"] = v4._replace(value=name)
             return
     raise place.below("icmpv6_type", v6).error(
-        "this is not the message of 'icmp_type': write a rule for each family"
+        "this is not the message of 'icmp_type'", "write a rule for each family"
     )

@@ -138,9 +138,10 @@ class Vswitch:
                             await self._settle(plan)
                 return info
         raise SwitchMisconfigured(
-            f"bridge {config.bridge!r} does not come up on datapath {' or '.join(tried)}: see the log of ovs-"
+            f"bridge {config.bridge!r} does not come up on datapath {' or '.join(tried)}",
+            "see the log of ovs-"
             "vswitchd (system: modprobe openvswitch and restart ovs-vswitchd; netdev: it needs /dev/net/tun "
-            "and no second ovs-vswitchd in its network namespace)"
+            "and no second ovs-vswitchd in its network namespace)",
         )
 
     async def lead_out(self, bridge: str, device: str, *, is_new: bool) -> None:
@@ -300,7 +301,7 @@ class Vswitch:
         """The device with this local address, and its MTU. Raises UnderlayUnusable, SwitchMisconfigured."""
         info = self.bridge()
         if info is None:
-            raise SwitchMisconfigured("the bridge does not run yet: ensure_bridge comes first")
+            raise SwitchMisconfigured("the bridge does not run yet", "ensure_bridge comes first")
         return find_underlay(self._index, info, address)
 
     async def changes(self) -> AsyncIterator[SwitchChange]:
@@ -329,7 +330,7 @@ class Vswitch:
 
     def _bridge(self) -> str:
         if self._report.bridge not in self._index.bridges:
-            raise SwitchMisconfigured(f"no bridge {self._report.bridge!r}: ensure_bridge comes first")
+            raise SwitchMisconfigured(f"no bridge {self._report.bridge!r}", "ensure_bridge comes first")
         return self._report.bridge
 
     def _report_on(self, bridge: str) -> None:
@@ -424,7 +425,7 @@ class Vswitch:
         *_, result = await self._database.transact(*operations, bump, read)
         wanted = optional(result.rows[0].get("next_cfg")) if result.rows else None
         if not isinstance(wanted, int):
-            raise SwitchMisconfigured("the database has no Open_vSwitch row: ovs-vsctl --no-wait init")
+            raise SwitchMisconfigured("the database has no Open_vSwitch row", "ovs-vsctl --no-wait init")
         try:
             async with asyncio.timeout(SETTLE_TIMEOUT_S):
                 await self._until(lambda: self._current_config() >= wanted)

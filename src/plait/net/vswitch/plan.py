@@ -176,7 +176,9 @@ def _refusal_of_interface(bridge: str, request: PlugRequest, device: Interface) 
 def _refuse_taken_name(index: SwitchIndex, bridge: str) -> None:
     if bridge in index.interfaces or index.bridge_of_port(bridge) is not None:
         owner = index.bridge_of_port(bridge)
-        raise SwitchMisconfigured(f"bridge {owner!r} has a port named {bridge!r}: choose another bridge name")
+        raise SwitchMisconfigured(
+            f"bridge {owner!r} has a port named {bridge!r}", "choose another bridge name"
+        )
 
 
 def refuse_foreign_bridge(index: SwitchIndex, config: SwitchConfig, row: Row) -> None:
@@ -184,19 +186,20 @@ def refuse_foreign_bridge(index: SwitchIndex, config: SwitchConfig, row: Row) ->
     bridge = config.bridge
     if as_set(row.get("controller")) and not config.calls_pool:
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} has a controller, which would undo Plait's changes: ovs-vsctl "
-            f"del-controller {bridge}, or choose another bridge"
+            f"bridge {bridge!r} has a controller, which would undo Plait's changes",
+            f"ovs-vsctl del-controller {bridge}, or choose another bridge",
         )
     if ovn_zones(row):
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} is OVN's, which would undo Plait's changes: choose another one (option "
-            f"bridge); if OVN has been removed, ovs-vsctl clear bridge {bridge} external_ids"
+            f"bridge {bridge!r} is OVN's, which would undo Plait's changes",
+            "choose another one (option "
+            f"bridge); if OVN has been removed, ovs-vsctl clear bridge {bridge} external_ids",
         )
     tunnels = [each.name for each in index.on_bridge(bridge) if each.tunnel and not each.is_owned]
     if tunnels and not is_owned(row):
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} has tunnels of another network ({tunnels[0]}): choose another one (option "
-            f"bridge), or ovs-vsctl del-port {bridge} {tunnels[0]}"
+            f"bridge {bridge!r} has tunnels of another network ({tunnels[0]})",
+            f"choose another one (option bridge), or ovs-vsctl del-port {bridge} {tunnels[0]}",
         )
 
 

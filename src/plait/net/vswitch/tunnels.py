@@ -104,4 +104,4 @@ def _refuse_foreign(bridge: str, interface: Interface) -> None:
         where = (
             f"bridge {interface.bridge!r} has an interface {interface.name!r} that Plait did not create there"
         )
-        raise SwitchMisconfigured(f"{where}: ovs-vsctl del-port {interface.bridge} {interface.name}")
+        raise SwitchMisconfigured(where, f"ovs-vsctl del-port {interface.bridge} {interface.name}")

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from plait.model.entities import Transport
+from plait.model.messages import Message, PlaitError
 from plait.model.segments import segment_of
 from plait.model.tunnels import Tunnel
 from plait.wire.ovsdb.values import Uuid
@@ -38,7 +39,7 @@ class PortIo(StrEnum):
         return "afxdp-nonpmd" if self is PortIo.AFXDP else ""
 
 
-class SwitchMisconfigured(Exception):
+class SwitchMisconfigured(PlaitError):
     """Open vSwitch is set up in a way that Plait must not change by itself. The message has the remedy."""
 
 
@@ -50,7 +51,7 @@ class UnderlayUnusable(SwitchMisconfigured):
     """Tunnels can't be sent from `address`. The message has the reason and the remedy."""
 
     def __init__(self, address: str, reason: str) -> None:
-        super().__init__(f"underlay address {address} can't be used: {reason}")
+        super().__init__(Message.quoting(reason, after=f"underlay address {address} can't be used: "))
         self.address = address
         self.reason = reason
 

@@ -3,6 +3,7 @@
 import ipaddress
 from collections.abc import Sequence
 
+from plait.model.messages import Message
 from plait.net import netlink
 from plait.net.vswitch.index import SwitchIndex, is_owned
 from plait.net.vswitch.plan import OWNED_IDS, moved_ports, new_ports
@@ -33,10 +34,12 @@ def find_underlay(index: SwitchIndex, bridge: BridgeInfo, address: str) -> Under
         version = ipaddress.ip_address(address).version
         device = netlink.device_with_address(address)
         if device is None:
-            raise UnderlayUnusable(address, "no device of this host has it: add it, or choose another")
+            raise UnderlayUnusable(
+                address, Message("no device of this host has it", "add it, or choose another")
+            )
         mtu_bytes = netlink.device_mtu_bytes(device)
     except ValueError:
-        reason = "not an IP address: write one like 192.0.2.1 or 2001:db8::1"
+        reason = Message("not an IP address", "write one like 192.0.2.1 or 2001:db8::1")
         raise UnderlayUnusable(address, reason) from None
     except OSError as error:
         raise UnderlayUnusable(address, f"the kernel does not report its device: {error}") from None
@@ -54,26 +57,33 @@ def _userspace_ports(index: SwitchIndex, address: str, device: str) -> list[Inte
     if interface is None or interface.bridge is None or interface.type != "internal":
         raise UnderlayUnusable(
             address,
-            f"it is on device {device!r}, and the userspace datapath sends tunnels only from its bridges: "
-            f"ovs-vsctl add-br br-ex -- set bridge br-ex datapath_type=netdev -- add-port br-ex {device}, "
-            f"then move the address to br-ex and set that up",
+            Message(
+                f"it is on device {device!r}, and the userspace datapath sends tunnels only from its bridges",
+                f"ovs-vsctl add-br br-ex -- set bridge br-ex datapath_type=netdev -- add-port br-ex "
+                f"{device}, then move the address to br-ex and set that up",
+            ),
         )
     info = index.bridge_info(interface.bridge)
     if info is None or info.datapath_type != USERSPACE:
         kind = "does not run" if info is None else f"is on the {info.datapath_type} datapath"
         raise UnderlayUnusable(
             address,
-            f"it is on bridge {interface.bridge!r}, which {kind}: "
-            f"ovs-vsctl set bridge {interface.bridge} datapath_type=netdev",
+            Message(
+                f"it is on bridge {interface.bridge!r}, which {kind}",
+                f"ovs-vsctl set bridge {interface.bridge} datapath_type=netdev",
+            ),
         )
     ports = list(index.on_bridge(interface.bridge))
     for port in ports:
         if port.io is PortIo.AFXDP and (port.mtu_bytes or 0) > AFXDP_MTU_BYTES:
             raise UnderlayUnusable(
                 address,
-                f"{port.name!r} is read by AF_XDP, which carries {AFXDP_MTU_BYTES} bytes, and its MTU is "
-                f"{port.mtu_bytes}: ip link set {port.name} mtu {AFXDP_MTU_BYTES}, "
-                f"or ovs-vsctl set interface {port.name} type=system",
+                Message(
+                    f"{port.name!r} is read by AF_XDP, which carries {AFXDP_MTU_BYTES} bytes, and its MTU is "
+                    f"{port.mtu_bytes}",
+                    f"ip link set {port.name} mtu {AFXDP_MTU_BYTES}, "
+                    f"or ovs-vsctl set interface {port.name} type=system",
+                ),
             )
     return ports
 
@@ -99,8 +109,8 @@ def plan_way_out(index: SwitchIndex, bridge: str, device: str | None, *, hwaddr:
     uuid, row = index.bridges[bridge]
     if not is_owned(row):
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} was not created by Plait, which needs that name for encrypted tunnels: "
-            f"ovs-vsctl del-br {bridge}"
+            f"bridge {bridge!r} was not created by Plait, which needs that name for encrypted tunnels",
+            f"ovs-vsctl del-br {bridge}",
         )
     others = [each for each in index.on_bridge(bridge) if each.name not in (bridge, device)]
     rows, ports = new_ports([] if device in index.interfaces else new)

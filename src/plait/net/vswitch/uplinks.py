@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from plait.model.messages import Message
 from plait.model.numbers import Space, assign
 from plait.net.vswitch.index import UPLINK, SwitchIndex
 from plait.net.vswitch.plan import OWNED_IDS, correction, moved_ports, new_ports
@@ -156,15 +157,17 @@ def _is_right(existing: Interface, end: _End) -> bool:
 def _refusal(index: SwitchIndex, bridge: str, uplink: UplinkPort) -> str | None:
     """Return why there can be no uplink to this bridge; None if there can."""
     if uplink.bridge not in index.bridges:
-        return (
-            f"bridge {uplink.bridge!r} does not exist: ovs-vsctl add-br {uplink.bridge} and add the "
-            "physical network's device, or correct option bridge_mappings"
+        return Message(
+            f"bridge {uplink.bridge!r} does not exist",
+            f"ovs-vsctl add-br {uplink.bridge} and add the "
+            "physical network's device, or correct option bridge_mappings",
         )
     ours, theirs = index.datapath_type(bridge), index.datapath_type(uplink.bridge)
     if ours != theirs:
-        return (
+        return Message(
             f"bridge {uplink.bridge!r} is on the {theirs} datapath and {bridge!r} on {ours}, which can't "
-            f"exchange packets: ovs-vsctl set bridge {uplink.bridge} datapath_type={ours}"
+            "exchange packets",
+            f"ovs-vsctl set bridge {uplink.bridge} datapath_type={ours}",
         )
     return None
 
@@ -176,8 +179,8 @@ def _taken_name(index: SwitchIndex, ends: Sequence[_End]) -> str | None:
             continue
         if existing.is_owned:
             return f"{end.name!r} is on bridge {existing.bridge!r} and is taken from there"
-        return (
-            f"{end.name!r} on bridge {existing.bridge!r} was not created by Plait: ovs-vsctl del-port "
-            f"{existing.bridge} {end.name}"
+        return Message(
+            f"{end.name!r} on bridge {existing.bridge!r} was not created by Plait",
+            f"ovs-vsctl del-port {existing.bridge} {end.name}",
         )
     return None

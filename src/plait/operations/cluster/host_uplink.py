@@ -14,6 +14,7 @@ from plait.model.entities import Network
 from plait.model.external import ReservedPorts
 from plait.model.host_uplink import ABILITY
 from plait.model.view.routed_subnets import is_routed_by
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, Operations, names_of
 from plait.operations.results import Result, detailed
 
@@ -65,7 +66,7 @@ async def enable(context: Context, networks: tuple[str, ...], is_all: bool) -> R
     stay isolated until they are named here.
     """
     if networks and is_all:
-        raise click.UsageError("--all means every network: leave it out, or name no NETWORK")
+        raise UsageError("--all means every network", "leave it out, or name no NETWORK")
     intent = context.intent
     chosen = await _isolated(intent) if is_all else [await intent.networks.get(each) for each in networks]
     for each in chosen:
@@ -122,7 +123,7 @@ async def reserve(
             sorted({spelling.port_range(each) for text in ports for each in text.split(",")})
         )
     if not fields:
-        raise click.UsageError("nothing to change: give --port or --loopback")
+        raise UsageError("nothing to change", "give --port or --loopback")
     await reserved_ports.reserve(context.store, **fields)
     return detailed(await _row(context.intent))
 
@@ -147,9 +148,9 @@ async def set_(
     Without a NETWORK, change the networks of Docker and podman in all projects, and the default for new ones.
     """
     if routed is None and metadata is None:
-        raise click.UsageError("nothing to change: give --routed, --metadata, or one of their opposites")
+        raise UsageError("nothing to change", "give --routed, --metadata, or one of their opposites")
     if metadata is not None and not networks:
-        raise click.UsageError("the metadata service is allowed for each network: name a NETWORK")
+        raise UsageError("the metadata service is allowed for each network", "name a NETWORK")
     intent = context.intent
     if (uplink := await find_host_uplink(intent.store)) is None:
         raise IntentError("the host uplink is off", "run 'plait host-uplink enable' first")

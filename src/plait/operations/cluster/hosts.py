@@ -13,6 +13,7 @@ from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
 from plait.model.host_uplink import is_private
+from plait.operations.errors import BadParameter, UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import Context, Operations, names_of, timeout_option
 from plait.operations.results import Columns, Result, detailed, named, tabulated
@@ -96,7 +97,7 @@ def _labels(ctx: click.Context, param: click.Parameter, values: tuple[str, ...])
         if not (key and equals):
             raise click.BadParameter(f"{text!r} is not KEY=VALUE", ctx, param)
         if labels.setdefault(key, value) != value:
-            raise click.BadParameter(f"label {key!r} has two values: give only one", ctx, param)
+            raise BadParameter(f"label {key!r} has two values", "give only one")
     return labels
 
 
@@ -139,7 +140,7 @@ async def set_(
 ) -> Result[HostRow]:
     """Change a host's labels."""
     for key in labels.keys() & no_labels:
-        raise click.UsageError(f"--label and --no-label both name {key!r}: give only one")
+        raise UsageError(f"--label and --no-label both name {key!r}", "give only one")
     await context.intent.hosts.set(host, labels={**labels, **dict.fromkeys(no_labels)})
     return named(host_row(await context.intent.hosts.get(host)))
 

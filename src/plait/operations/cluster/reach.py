@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 
+from plait.operations.errors import CommandError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import Context, Operations, agent_socket, timeout_option
 from plait.operations.results import Columns, Result, tabulated
@@ -106,9 +107,9 @@ async def keys(context: Context, rotate: bool, timeout_s: float) -> Result[list[
                 await gossip_keys.rotate(context.store, until)
         ring, held = await gossip_keys.ring(context.store), await _held(context)
     except TimeoutError:
-        raise click.ClickException(
-            f"{timeout_s:g} s were not enough until {waited_for[-1]}: "
-            "see `plait gossip members`; nothing is lost, run this again later"
+        raise CommandError(
+            f"{timeout_s:g} s were not enough until {waited_for[-1]}",
+            "see `plait gossip members`; nothing is lost, run this again later",
         ) from None
     rows: list[KeyRow] = []
     for number, id in enumerate(ring.ids):

@@ -12,6 +12,7 @@ import msgspec
 
 from plait.diagnose.live.model import KINDS, Event, LiveCluster, event_of, visible_events
 from plait.diagnose.live.summaries import HostSummary
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, operation
 from plait.operations.results import Result
 from plait.store import keys
@@ -115,7 +116,7 @@ async def events(
     """
     wanted = _EventFilter(None if all_projects else context.project, **patterns)
     if wanted.actions and not follows:
-        raise click.UsageError("the store keeps no past actions: add --follow, or leave out --action")
+        raise UsageError("the store keeps no past actions", "add --follow, or leave out --action")
     count = tail if tail is not None else 0 if follows else _TAIL
 
     def send(selected: Iterable[Event]) -> None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 import click
 
+from plait.operations.errors import CommandError, UsageError
 from plait.operations.lists import filter_option, sort_option
 from plait.operations.operation import Context, agent_socket, object_option, operation
 from plait.operations.results import Columns, Result, Table
@@ -88,13 +89,11 @@ async def flows(
     selection = Selection(tuple((FastRow if fast else SwitchFlowRow).__annotations__), {}, asked)
     wanted_table = None if table is None else _table(table)
     if from_store and host is None:
-        raise click.UsageError("--from-store needs --host: it does not ask the agent for this host's name")
+        raise UsageError("--from-store needs --host", "it does not ask the agent for this host's name")
 
     if fast:
         if from_store or table is not None:
-            raise click.UsageError(
-                "--fast shows connections of this host: leave out --from-store and --table"
-            )
+            raise UsageError("--fast shows connections of this host", "leave out --from-store and --table")
         return _of_fast_path(selection.of(await _ways(context, host, port, network)))
     from plait.intent.lookup.reading import read_of_host
 
@@ -122,8 +121,8 @@ def _table(text: str) -> int:
     for table in Table:
         if text.lower() in (table.name.lower(), str(table.value)):
             return table.value
-    raise click.UsageError(
-        f"there is no table {text!r}: choose {', '.join(table.name.lower() for table in Table)}"
+    raise UsageError(
+        f"there is no table {text!r}", f"choose {', '.join(table.name.lower() for table in Table)}"
     )
 
 
@@ -145,8 +144,9 @@ async def _call(context: Context, what: str, host: str | None) -> dict[str, Any]
     except CallFailed as error:
         raise click.ClickException(str(error)) from None
     if host not in (None, answer["host"]):
-        raise click.ClickException(
-            f"the agent here is that of host {answer['host']!r}: --from-store shows what {host!r} should have"
+        raise CommandError(
+            f"the agent here is that of host {answer['host']!r}",
+            f"--from-store shows what {host!r} should have",
         )
     return answer
 
@@ -155,8 +155,9 @@ async def _ways(context: Context, host: str | None, port: str | None, network: s
     """Return the connections on the fast path, of a port or a network. Raises NotFound."""
     answer = await _call(context, "fast_path", host)
     if answer["state"].startswith("off"):
-        raise click.ClickException(
-            f"the fast path of host {answer['host']!r} is {answer['state']}: see the agent's option fast_path"
+        raise CommandError(
+            f"the fast path of host {answer['host']!r} is {answer['state']}",
+            "see the agent's option fast_path",
         )
     intent = context.intent
     ports = {each.id: each for each in await intent.ports.list(network=network)}

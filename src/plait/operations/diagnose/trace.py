@@ -16,6 +16,7 @@ from plait.operations.diagnose.trace_text import (
     verdict_json,
     verdict_lines,
 )
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, agent_socket, names_of, operation
 from plait.operations.parameters import Written
 from plait.operations.results import Result
@@ -105,13 +106,13 @@ def _check_live(probe: "Probe", client: str | None) -> None:
     from plait.diagnose.tracing import ProbeKind
 
     if client is not None:
-        raise click.UsageError(
-            "--live sends from a port: for clients outside, use 'plait observe --from ADDRESS'"
+        raise UsageError(
+            "--live sends from a port", "for clients outside, use 'plait observe --from ADDRESS'"
         )
     if probe.kind not in (ProbeKind.PING, ProbeKind.TCP, ProbeKind.UDP):
-        raise click.UsageError(f"--live can't send {probe.name}: choose --icmp, --tcp or --udp")
+        raise UsageError(f"--live can't send {probe.name}", "choose --icmp, --tcp or --udp")
     if probe.kind is ProbeKind.TCP and probe.size_bytes is not None:
-        raise click.UsageError("--live sends a SYN without data: leave out --size, or choose --icmp or --udp")
+        raise UsageError("--live sends a SYN without data", "leave out --size, or choose --icmp or --udp")
 
 
 def _probe(
@@ -133,7 +134,7 @@ def _of_protocol(protocol: Protocol) -> "tuple[ProbeKind, int]":
     from plait.diagnose.tracing import ProbeKind
 
     if protocol is Protocol.ANY:
-        raise click.UsageError("a packet has one protocol: choose its name or number")
+        raise UsageError("a packet has one protocol", "choose its name or number")
     if protocol.has_ports:
-        raise click.UsageError(f"{protocol} has ports: choose --{protocol} PORT")
+        raise UsageError(f"{protocol} has ports", f"choose --{protocol} PORT")
     return (ProbeKind.PING, 0) if protocol is Protocol.ICMP else (ProbeKind.IP, protocol.number)

@@ -14,6 +14,7 @@ from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.model.topology import span
 from plait.operations.diagnose.why import PROTOCOLS
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, names_of, operation
 from plait.operations.results import Block, Columns, Result, Row, Table
 
@@ -109,9 +110,7 @@ async def who(
     usual = None if number is None else Protocol.TCP
     only = TrafficFilter(usual if protocol is None else protocol.protocol, number)
     if only.protocol is not None and not only.protocol.has_ports and number is not None:
-        raise click.UsageError(
-            f"{only.protocol} has no ports: leave --port out, or choose another --protocol"
-        )
+        raise UsageError(f"{only.protocol} has no ports", "leave --port out, or choose another --protocol")
     answer = _answer(await ask(context.store, context.project, target, only))
     senders = dict.fromkeys([*_senders(answer), *(each["clients"] for each in answer["outside"])])
     return Result(answer, _text(answer, target), named=[{"name": each} for each in senders])

@@ -17,6 +17,7 @@ from plait.operations.diagnose.why_text import (
     served_json,
     served_lines,
 )
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, agent_socket, names_of, operation
 from plait.operations.parameters import ProtocolName
 from plait.operations.results import Headline, Result
@@ -104,7 +105,7 @@ async def why(
         number = _number(own) if own else number
     elif (parts := ends(to))[1].isdigit():
         if number not in (None, _number(parts[1])):
-            raise click.UsageError(f"{to} has a port already: leave out --port {number}")
+            raise UsageError(f"{to} has a port already", f"leave out --port {number}")
         to, number = parts[0], _number(parts[1])
     question = _question(number, **asked)
     if client is None and source == "internet" and not await _has_port(context, source):
@@ -143,7 +144,7 @@ async def _verdict(
 
 def _number(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) > 65535:
-        raise click.UsageError(f"{text!r} is not a port number: choose 0 to 65535")
+        raise UsageError(f"{text!r} is not a port number", "choose 0 to 65535")
     return int(text)
 
 
@@ -157,7 +158,7 @@ def _question(
     if chosen.has_ports and number is None:
         raise click.UsageError(f"--protocol {chosen} needs --port")
     if not chosen.has_ports and number is not None:
-        raise click.UsageError(f"{chosen} has no ports: leave --port out, or choose another --protocol")
+        raise UsageError(f"{chosen} has no ports", "leave --port out, or choose another --protocol")
     return Question(protocol=chosen, number=number or 0, from_address=from_address, to_address=to_address)
 
 

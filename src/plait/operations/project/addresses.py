@@ -9,6 +9,7 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.model.policy import AddressGroup
 from plait.operations import batch
+from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, set_flags
 from plait.operations.operation import Context, Operations
@@ -72,7 +73,7 @@ async def show(context: Context, group: str) -> Result[AddressGroupDetails]:
 async def set_(context: Context, group: str, settings: Settings) -> Result[AddressGroupRow]:
     """Change an address group."""
     if not settings:
-        raise click.UsageError("nothing to change: give --name or --title")
+        raise UsageError("nothing to change", "give --name or --title")
     return await GROUPS.named(context, await context.intent.address_groups.set(group, **settings))
 
 

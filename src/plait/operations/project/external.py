@@ -19,6 +19,7 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import listen_addresses
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags
 from plait.operations.operation import Context, Operations, names_of, object_option, operation
@@ -66,7 +67,7 @@ PUBLISHED_LIST = ListOf(
 async def create(context: Context, name: str | None, settings: Settings) -> Result[FloatingRow]:
     """Allocate a floating IP from an external network."""
     if "inside" in settings and "port" not in settings:
-        raise click.UsageError("--inside belongs to a --port: name it too")
+        raise UsageError("--inside belongs to a --port", "name it too")
     version = 6 if settings.pop("v6") else None
     if "port" in settings:
         settings["port"] = (
@@ -165,7 +166,7 @@ async def publish(
     external = network if network is not None or address is not None else await _host_uplink(intent)
     numbers = parse_numbers(target[-1])
     if name is not None and len(numbers) > 1:
-        raise Invalid(f"{target[-1]} are {len(numbers)} ports, which can't have one name: leave out --name")
+        raise Invalid(f"{target[-1]} are {len(numbers)} ports, which can't have one name", "leave out --name")
     made = await intent.published.publish_all(
         [replace(each, name=name, listen=listen_addresses(listens)) for each in numbers],
         network=external,

@@ -23,6 +23,7 @@ from plait.manifest.text import reading, writing
 from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
 from plait.model.checks import Invalid
+from plait.operations.errors import BadParameter, UsageError
 from plait.operations.operation import Context, Decorated, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
@@ -74,12 +75,12 @@ class ManifestFiles(FileContent):
 
     def _text(self, file: File) -> str:
         if len(file.content) > self.most_bytes:
-            self.fail(f"{file.name!r} has more than {self.most_bytes >> 20} MiB: split it")
+            raise BadParameter(f"{file.name!r} has more than {self.most_bytes >> 20} MiB", "split it")
         try:
             return decoded(file.content)
         except UnicodeDecodeError as error:
             place = Position(file.name, file.content.count(b"\n", 0, error.start) + 1)
-            raise place.error(f"the text is not {error.encoding.upper()}: save the file as UTF-8") from None
+            raise place.error(f"the text is not {error.encoding.upper()}", "save the file as UTF-8") from None
 
 
 def files_option(command: Decorated) -> Decorated:
@@ -239,9 +240,9 @@ class Manifests:
         """Refuse a plan, or else warn the caller. Raises UsageError, Invalid."""
         deletes = any(each["action"] == "delete" for each in report["changes"])
         if self._unread and self._prune is Prune.PROJECT and deletes:
-            raise click.UsageError(
-                f"{self._unread_text()}, so --prune would delete their objects: "
-                f"add '-f {self._unread[0]}', or name only files"
+            raise UsageError(
+                f"{self._unread_text()}, so --prune would delete their objects",
+                f"add '-f {self._unread[0]}', or name only files",
             )
         if self._is_strict and (found := [*self.warnings, *report["warnings"]]):
             raise Invalid(f"{found[0]} (--strict refuses {counted(len(found), 'warning')})")

@@ -9,6 +9,7 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.model.entities import Network
 from plait.model.segments import place_of
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations
@@ -62,7 +63,7 @@ async def create(
     if segments := settings.pop("segments", ()):
         physical, vlan = place_of(segments[0])
         if (settings.get("physical"), settings.get("vlan")) not in ((None, None), (physical, vlan)):
-            raise click.UsageError("--segment replaces --physical and --vlan: leave these out")
+            raise UsageError("--segment replaces --physical and --vlan", "leave these out")
         settings |= {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
     made = await context.intent.networks.create(name, subnets=subnets, **settings)
     return await NETWORKS.named(context, made)

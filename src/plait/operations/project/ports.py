@@ -18,6 +18,7 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.entities import ATTACHED_DEVICE, Port, PortState
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import (
@@ -111,7 +112,7 @@ async def create(
     if alike.addresses == () and alike.subnets:
         raise click.UsageError(NO_ADDRESS_CONFLICT)
     if wait and alike.host is None and alike.parent is None:
-        raise click.UsageError("--wait needs --host: a port on no host never comes up")
+        raise UsageError("--wait needs --host", "a port on no host never comes up")
     names = [name] if count is None else [f"{name}-{n + 1}" for n in range(count)]
     specs = [
         structs.replace(alike, name=each, device=alike.device and alike.device.replace(NUMBER, str(number)))
@@ -134,10 +135,10 @@ async def create(
 def _check_count(spec: PortSpec) -> None:
     for value, option in ((spec.addresses, "--address"), (spec.mac, "--mac")):
         if value:
-            raise click.UsageError(f"{option} is for one port, --count creates many: leave one of them out")
+            raise UsageError(f"{option} is for one port, --count creates many", "leave one of them out")
     if spec.device is not None and NUMBER not in spec.device:
-        raise click.UsageError(
-            f"--device {spec.device!r} would be the same for all: write {NUMBER} where its number belongs"
+        raise UsageError(
+            f"--device {spec.device!r} would be the same for all", f"write {NUMBER} where its number belongs"
         )
 
 

@@ -11,6 +11,7 @@ from plait.intent.networks.qos import Limited, QosChange, QosTarget
 from plait.model import spelling
 from plait.model.entities import Network, Port
 from plait.model.qos import Qos, TrafficDirection
+from plait.operations.errors import UsageError
 from plait.operations.operation import Context, Operations, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Result, detailed
@@ -71,7 +72,7 @@ async def set_(
     they are. BURST is the number of bits that may pass at once.
     """
     if ingress is None and egress is None and dscp is None:
-        raise click.UsageError("nothing to set: give --ingress, --egress or --dscp")
+        raise UsageError("nothing to set", "give --ingress, --egress or --dscp")
     change = QosChange(
         ingress=UNSET if ingress is None else spelling.rate(ingress),
         egress=UNSET if egress is None else spelling.rate(egress),

@@ -27,6 +27,7 @@ from plait.intent.routing.peerings import PeeringState
 from plait.model import checks, host_uplink, spelling
 from plait.model.external import V6Egress
 from plait.model.routers import Router
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, names_of, object_option
@@ -135,7 +136,7 @@ async def _lists(intent: Intent, ref: str) -> Row:
 async def set_(context: Context, router: str, settings: Settings) -> Result[RouterRow]:
     """Change a router."""
     if not settings:
-        raise click.UsageError("nothing to change: give --name or another option")
+        raise UsageError("nothing to change", "give --name or another option")
     return await ROUTERS.named(context, await context.intent.routers.set(router, **settings))
 
 
@@ -307,7 +308,7 @@ async def add_interface(
     if not subnets and not networks:
         raise click.UsageError("name a subnet, or --network NETWORK for all subnets of a network")
     if (address, mac) != (None, None) and (len(subnets) > 1 or networks):
-        raise click.UsageError("--address and --mac are for one subnet: name one")
+        raise UsageError("--address and --mac are for one subnet", "name one")
     intent = context.intent
     names = {each.id: each.name for each in await intent.networks.list()}
     of_networks = [each.id for network in networks for each in await intent.subnets.list(network)]

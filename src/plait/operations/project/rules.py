@@ -17,6 +17,7 @@ from plait.intent.policy.rules import RuleSettings
 from plait.model import domains, spelling
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Protocol, Rule
+from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
     Context,
@@ -170,7 +171,7 @@ def _packets(
     known = packets.known
     version = known.family if family is None else int(family)
     if known.family not in (None, version):
-        raise click.UsageError(f"this ICMP is of IPv{known.family}: leave out --family {family}")
+        raise UsageError(f"this ICMP is of IPv{known.family}", f"leave out --family {family}")
     settings = RuleSettings(protocol=known.protocol, ports=packets.ports, family=version)
     if icmp_type is None:
         return settings
@@ -208,7 +209,7 @@ async def remove(
 async def list_(listed: Listing, group: str | None, counters: bool) -> Result[list[RuleRow]]:
     """List the rules of one security group or of all, in the order in which they are evaluated."""
     if group is not None and listed.all_projects:
-        raise click.UsageError(f"GROUP belongs to one project: write --filter group={group} instead")
+        raise UsageError("GROUP belongs to one project", f"write --filter group={group} instead")
 
     async def rows(intent: Intent, rules: Sequence[Rule]) -> list[RuleRow]:
         found = await rule_rows(intent, rules)

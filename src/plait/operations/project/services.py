@@ -27,6 +27,7 @@ from plait.model.checks import Invalid
 from plait.model.containers import by_container
 from plait.model.entities import Port
 from plait.model.services import Backend, Service
+from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, names_of
@@ -204,7 +205,7 @@ async def set_backend(
     if serve and serve_all:
         raise click.UsageError("--serve and --serve-all exclude each other")
     if weight is None and not serve and not serve_all:
-        raise click.UsageError("nothing to change: give --weight, --serve or --serve-all")
+        raise UsageError("nothing to change", "give --weight, --serve or --serve-all")
     change = partial(
         context.intent.backends.set,
         weight=UNSET if weight is None else weight,

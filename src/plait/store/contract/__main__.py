@@ -16,7 +16,7 @@ async def _refuse_used(url: str) -> None:
     try:
         if (await store.first(keys.ROOT, 1)).items:
             raise StoreError(
-                "this store has a cluster's records, and the tests compact it: name an empty one"
+                "this store has a cluster's records, and the tests compact it", "name an empty one"
             )
     finally:
         await store.close()

@@ -203,7 +203,7 @@ async def unary(
     with endpoint.in_use():
         answer: A | None = await call(question, metadata=metadata, timeout=timeout_s)
     if answer is None:
-        raise StoreUnavailable(f"etcd {endpoint.address} ended the stream without an answer: {WAY_OUT}")
+        raise StoreUnavailable(f"etcd {endpoint.address} ended the stream without an answer", WAY_OUT)
     return answer
 
 
@@ -343,7 +343,7 @@ class EtcdClient:
                 return endpoint
             reasons.append(f"{endpoint.address}: {reason}")
             self.avoid(endpoint)
-        raise StoreUnavailable(f"etcd can't be reached ({', '.join(sorted(reasons))}): {WAY_OUT}")
+        raise StoreUnavailable(f"etcd can't be reached ({', '.join(sorted(reasons))})", WAY_OUT)
 
     async def _check_version(self, endpoint: Endpoint, within_s: float) -> None:
         """Raises StoreError if the server is older than `OLDEST`; each is asked once."""
@@ -357,7 +357,9 @@ class EtcdClient:
             return
         if tuple(int(number) for number in re.findall(r"\d+", version)[:2]) < OLDEST:
             oldest = ".".join(map(str, OLDEST))
-            raise StoreError(f"etcd {endpoint.address} is version {version}: upgrade it to {oldest} or newer")
+            raise StoreError(
+                f"etcd {endpoint.address} is version {version}", f"upgrade it to {oldest} or newer"
+            )
         endpoint.is_new_enough = True
 
     async def _metadata(self, endpoint: Endpoint, deadline: float) -> Metadata:
@@ -396,7 +398,7 @@ def _credentials(tls: Tls) -> grpc.ChannelCredentials:
 def _tls_context(tls: Tls) -> ssl.SSLContext:
     """Raises StoreError for files that can't be read or used: gRPC would only report a failed handshake."""
     if (tls.cert is None) != (tls.key is None):
-        raise StoreError("etcd with TLS: cert and key belong together: name both, or none")
+        raise StoreError("etcd with TLS: cert and key belong together", "name both, or none")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     at = tls.ca
     try:
@@ -414,6 +416,6 @@ def _tls_context(tls: Tls) -> ssl.SSLContext:
         ) from error
     except OSError as error:
         raise StoreError(
-            f"etcd with TLS: {at} (or its key): {error.strerror}: name a readable file"
+            f"etcd with TLS: {at} (or its key): {error.strerror}", "name a readable file"
         ) from error
     return context

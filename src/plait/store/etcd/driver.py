@@ -195,7 +195,7 @@ class EtcdStore(Driver):
 
     def _check_open(self) -> None:
         if self._closed:
-            raise StoreError("the store is closed: open it again")
+            raise StoreError("the store is closed", "open it again")
 
 
 def _fill_compare(message: pb.Compare, compare: Compare) -> None:
@@ -259,7 +259,7 @@ def open_store(url: str) -> EtcdStore:
     options = options_of(parts, _OPTIONS)
     files = {name: Path(options[name]) for name in ("ca", "cert", "key") if name in options}
     if files and parts.scheme == "etcd":
-        raise StoreError("store URL names TLS files, and no TLS: use etcds:// instead of etcd://")
+        raise StoreError("store URL names TLS files, and no TLS", "use etcds:// instead of etcd://")
     login, _, addresses = parts.netloc.rpartition("@")
     user, _, password = login.partition(":")
     return EtcdStore(

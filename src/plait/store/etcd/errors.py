@@ -86,11 +86,11 @@ def explain(error: grpc.aio.AioRpcError, endpoint: str, user: str | None) -> Sto
     details = error.details() or ""
     if "authentication failed" in details:
         return StoreError(
-            f"etcd {endpoint} refuses user {user!r}: wrong name or password: check the store URL's login"
+            f"etcd {endpoint} refuses user {user!r}: wrong name or password", "check the store URL's login"
         )
     if "user name is empty" in details:
         return StoreError(
-            f"etcd {endpoint} requires a login: name a user (etcd://user:password@…) and its password"
+            f"etcd {endpoint} requires a login", "name a user (etcd://user:password@…) and its password"
         )
     if "permission denied" in details or error.code() is grpc.StatusCode.PERMISSION_DENIED:
         # Without a login the user is the one that the client's certificate names.
@@ -98,13 +98,13 @@ def explain(error: grpc.aio.AioRpcError, endpoint: str, user: str | None) -> Sto
         if user is None:
             way_out = f"run this on a manager of the cluster; in an etcd of your own, {way_out}"
         who = "our certificate's user" if user is None else f"user {user!r}"
-        return StoreDenied(f"etcd {endpoint} denies {who} these keys: {way_out}")
+        return StoreDenied(f"etcd {endpoint} denies {who} these keys", way_out)
     if "database space exceeded" in details:
         return StoreUnavailable(f"etcd {endpoint} {FULL}")
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return StoreError(f"etcd {endpoint} does not know the request: etcd 3.4 or newer is needed")
+        return StoreError(f"etcd {endpoint} does not know the request", "etcd 3.4 or newer is needed")
     if is_elsewhere_better(error):
-        return StoreUnavailable(f"etcd {endpoint}: {short(details)}: {WAY_OUT}")
+        return StoreUnavailable(f"etcd {endpoint}: {short(details)}", WAY_OUT)
     return StoreError(f"etcd {endpoint}: {short(details)}")
 
 

@@ -52,7 +52,7 @@ def decode(data: bytes, name: str) -> Dump:
     """Return the dump in the file `name`. Raises StoreError unless it is whole."""
 
     def refusal(reason: str) -> StoreError:
-        return StoreError(f"{name} {reason}: name a whole file that 'plait store dump' wrote")
+        return StoreError(f"{name} {reason}", "name a whole file that 'plait store dump' wrote")
 
     def parse(number: int, line: bytes, kind: type[T]) -> T:
         try:
@@ -63,7 +63,7 @@ def decode(data: bytes, name: str) -> Dump:
     first, *rest = data.removeprefix(b"\xef\xbb\xbf").rstrip().split(b"\n")
     header = parse(1, first, _Header)
     if header.plait_dump != VERSION:
-        raise StoreError(f"{name} has format {header.plait_dump}, this Plait reads {VERSION}: upgrade it")
+        raise StoreError(f"{name} has format {header.plait_dump}, this Plait reads {VERSION}", "upgrade it")
     lines = (parse(number, line, _Line) for number, line in enumerate(rest, 2))
     records = {line.key: line.base64 or line.text.encode() for line in lines}
     if len(records) != header.records:

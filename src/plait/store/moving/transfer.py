@@ -79,7 +79,7 @@ async def copy(source: Store, store: Store, *, name: str, grace_s: float) -> Cop
         after = await source.snapshot(keys.ROOT)
         if _seal_of(after) != moved or portable(after) != portable(found):
             raise StoreError(
-                "the source has changed although it is frozen: stop older versions of Plait that use it"
+                "the source has changed although it is frozen", "stop older versions of Plait that use it"
             )
         await target.open()
     except StoreError as error:
@@ -118,12 +118,14 @@ class _Target:
             if is_unused(await store.snapshot(keys.ROOT)):
                 return target
             await target.open()
-        raise StoreError("the target has networks or other records already: name an empty database")
+        raise StoreError("the target has networks or other records already", "name an empty database")
 
     async def fill(self, records: Records) -> None:
         await self.write(delta(records, await self._store.snapshot(keys.ROOT)))
         if differing := delta(records, await self._store.snapshot(keys.ROOT)):
-            raise StoreError(f"{differing[0].key} has changed in the target: stop other programs that use it")
+            raise StoreError(
+                f"{differing[0].key} has changed in the target", "stop other programs that use it"
+            )
 
     async def keep_hosts(self, source: Snapshot, grace_s: float) -> None:
         """Write the live records of hosts, as an agent does that is stopped on purpose."""
@@ -138,18 +140,18 @@ class _Target:
     async def write(self, writes: Iterable[Write]) -> None:
         for portion in commits(writes):
             if not isinstance(await self._store.commit([self._fence], portion), Committed):
-                raise StoreError("another command is filling the target: let it finish")
+                raise StoreError("another command is filling the target", "let it finish")
 
 
 def _check_source(found: Snapshot, moved: str) -> None:
     if (seal := _seal_of(found)) not in (None, moved):
         raise StoreError(f"the source is frozen, {seal}")
     if not has_intent(found):
-        raise StoreError("the source has no networks or other records: check the order, FROM and then TO")
+        raise StoreError("the source has no networks or other records", "check the order, FROM and then TO")
     if keys.SETTINGS in found.items:
         raise StoreError(
-            "the source is run by 'plait cluster', whose hosts can use no other store: export its records by "
-            "'plait store dump'"
+            "the source is run by 'plait cluster', whose hosts can use no other store",
+            "export its records by 'plait store dump'",
         )
 
 
@@ -175,5 +177,5 @@ async def _seal(store: Store, found: Snapshot, seal: str | None) -> tuple[StoreI
     identity = identity_in(found) or StoreIdentity(id=str(uuid4()))
     outcome = await store.commit([as_read(found.items, keys.STORE_IDENTITY)], _sealing(identity, seal))
     if not isinstance(outcome, Committed):
-        raise StoreError("another command has frozen or replaced the store meanwhile: see 'plait status'")
+        raise StoreError("another command has frozen or replaced the store meanwhile", "see 'plait status'")
     return identity, outcome.revision

@@ -35,7 +35,7 @@ def open_store(text: str) -> Driver:
     """Raises StoreError for a wrong URL."""
     url = parse(text, port=PORT, options=("replicas",))
     if not re.fullmatch("[A-Za-z0-9_-]*", url.path):
-        raise StoreError(f"store URL names the stream {url.path!r}: use letters, digits, - and _")
+        raise StoreError(f"store URL names the stream {url.path!r}", "use letters, digits, - and _")
     replicas = url.number("replicas", 1 if len(url.addresses) == 1 else 3)
     servers = Servers("nats", url.addresses, lambda address: opened(NatsLog(url, address, replicas=replicas)))
     return ordered_store(servers.dial, url.addresses)
@@ -80,7 +80,9 @@ class NatsLog:
         except APIError as error:
             raise StoreUnavailable(error.description or "it runs without --jetstream") from None
         if config.subjects != [self._subject]:
-            raise StoreError(f"stream {self._stream} is another program's: name a new one in the store's URL")
+            raise StoreError(
+                f"stream {self._stream} is another program's", "name a new one in the store's URL"
+            )
 
     async def append(self, entry: bytes) -> None:
         # Another request's violation must not end this one, which the server may have stored.
@@ -180,7 +182,7 @@ class NatsLog:
         except errors.Error as error:
             reason = reason_of(self._last_error or error)
             if "authorization" in reason.lower():
-                raise StoreError(f"{reason}: {WRONG_LOGIN}") from None
+                raise StoreError(reason, WRONG_LOGIN) from None
             raise StoreUnavailable(reason) from None
 
     async def _on_error(self, error: Exception) -> None:
@@ -208,8 +210,9 @@ class NatsLog:
             if not request.expired():
                 raise
             raise StoreError(
-                f"{self._violation}: let the user publish to {self._subject}, {self._subject}.*, $JS.API.> "
-                "and $JS.FC.>, and subscribe to _INBOX.>"
+                self._violation,
+                f"let the user publish to {self._subject}, {self._subject}.*, $JS.API.> "
+                "and $JS.FC.>, and subscribe to _INBOX.>",
             ) from None
 
 
@@ -218,12 +221,10 @@ def _refusals() -> Iterator[None]:
     try:
         yield
     except errors.MaxPayloadError:
-        raise StoreError("a commit is too large for it: set max_payload to 1MB or more") from None
+        raise StoreError("a commit is too large for it", "set max_payload to 1MB or more") from None
     except APIError as error:
         if error.err_code in _FULL:
-            raise StoreError(
-                f"{error.description}: it is full, raise its limits or free some space"
-            ) from None
+            raise StoreError(error.description, "it is full, raise its limits or free some space") from None
         raise
 
 

@@ -225,7 +225,7 @@ class OrderedConnection(Connection):
         entry = Entry(secrets.randbits(_ID_BITS), request, self._replica.seen)
         data = msgspec.msgpack.encode(entry)
         if len(data) > MAX_ENTRY_BYTES:
-            raise StoreError(f"a commit has {len(data)} bytes, at most {MAX_ENTRY_BYTES}: split it")
+            raise StoreError(f"a commit has {len(data)} bytes, at most {MAX_ENTRY_BYTES}", "split it")
         self._outcomes[entry.id] = asyncio.get_running_loop().create_future()
         try:
             await self._log.append(data)

@@ -39,10 +39,12 @@ def open_store(text: str) -> Driver:
     url = parse(text, port=PORT)
     if url.user or url.password:
         raise StoreError(
-            "store URL has a login, and OVSDB knows only certificates: use ovsdb+tls:// with them"
+            "store URL has a login, and OVSDB knows only certificates", "use ovsdb+tls:// with them"
         )
     if url.path not in ("", DATABASE):
-        raise StoreError(f"store URL names the database {url.path!r}: leave it out, it is always {DATABASE}")
+        raise StoreError(
+            f"store URL names the database {url.path!r}", f"leave it out, it is always {DATABASE}"
+        )
     servers = Servers("ovsdb", url.addresses, lambda address: opened(OvsdbLog(url, address)))
     return ordered_store(servers.dial, url.addresses)
 
@@ -65,12 +67,12 @@ class OvsdbLog:
         wanted = {"columns": ["model", "leader", "connected"], "where": [["name", "==", DATABASE]]}
         found = await self._client.call("monitor_cond", "_Server", "role", {"Database": [wanted]})
         if not found:
-            raise StoreError(f"it has no database {DATABASE}: create it from 'plait store schema'")
+            raise StoreError(f"it has no database {DATABASE}", "create it from 'plait store schema'")
         (role,) = _rows(found, "Database")
         self._model = role["model"]
         if self._model != "clustered" and len(self._url.addresses) > 1:
             raise StoreError(
-                "it is not a member of a cluster: name it alone, or use 'ovsdb-tool create-cluster'"
+                "it is not a member of a cluster", "name it alone, or use 'ovsdb-tool create-cluster'"
             )
         if self._model == "relay" or not (role.get("leader") and role.get("connected")):
             raise StoreUnavailable("it is not the leader")
@@ -166,7 +168,7 @@ class OvsdbLog:
         for failed in (result for result in results if result and "error" in result):
             reason = f"{failed['error']}, {failed.get('details', '')}"
             if failed["error"] == "I/O error":
-                raise StoreError(f"{reason}: it may be full, free space on its disk")
+                raise StoreError(reason, "it may be full, free space on its disk")
             raise StoreUnavailable(reason)
         return results
 

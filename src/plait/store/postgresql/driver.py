@@ -98,7 +98,7 @@ def open_store(text: str) -> Driver:
     """Raises StoreError for a wrong URL."""
     url = parse(_from_libpq(text), port=PORT, options=("sslmode",))
     if (mode := url.options.get("sslmode", "disable")) != "disable":
-        raise StoreError(f"store URL has sslmode={mode!r}: use verify-full, verify-ca, require or disable")
+        raise StoreError(f"store URL has sslmode={mode!r}", "use verify-full, verify-ca, require or disable")
     return RemoteStore(Servers("postgresql", url.addresses, partial(_connect, url)).dial, url.addresses)
 
 
@@ -145,7 +145,9 @@ async def _prepare(client: asyncpg.Connection) -> None:
             await client.execute(first_row, SCHEMA_VERSION, HISTORY_BYTES)
         await client.execute("COMMIT")
     if (version := await client.fetchval("SELECT version FROM plait.state")) != SCHEMA_VERSION:
-        raise StoreError(f"its schema plait has version {version}, not {SCHEMA_VERSION}: upgrade Plait here")
+        raise StoreError(
+            f"its schema plait has version {version}, not {SCHEMA_VERSION}", "upgrade Plait here"
+        )
 
 
 @contextmanager
@@ -156,7 +158,7 @@ def _refusals() -> Iterator[None]:
         for code, way_out in _WAYS_OUT.items():
             # After a PANIC, as for a full write-ahead log, nothing is known about the commit.
             if error.sqlstate.startswith(code) and error.severity_en != "PANIC":
-                raise StoreError(f"{reason_of(error)}: {way_out}") from None
+                raise StoreError(reason_of(error), way_out) from None
         raise
 
 

@@ -16,11 +16,11 @@ def require_master(info: Mapping[str, str]) -> None:
     """Raise StoreError for a server that can't hold the store, StoreUnavailable for a replica."""
     mode, version = info.get("redis_mode") or info.get("server_mode"), info["redis_version"]
     if mode == "sentinel":
-        raise StoreError("it is a Sentinel: add ?sentinel= and the master's name to the store's URL")
+        raise StoreError("it is a Sentinel", "add ?sentinel= and the master's name to the store's URL")
     if mode == "cluster":
-        raise StoreError("it runs in cluster mode: use a master with replicas and Sentinel")
+        raise StoreError("it runs in cluster mode", "use a master with replicas and Sentinel")
     if int(version.partition(".")[0]) < 7:
-        raise StoreError(f"it has version {version}: use Redis 7 or newer, or Valkey")
+        raise StoreError(f"it has version {version}", "use Redis 7 or newer, or Valkey")
     if info["role"] != "master":
         raise StoreUnavailable("it is a replica")
 

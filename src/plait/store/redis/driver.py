@@ -56,7 +56,7 @@ def open_store(text: str) -> Driver:
     port = SENTINEL_PORT if re.search("[?&]sentinel=", text) else PORT
     url = parse(text, port=port, options=("sentinel", "replicas"))
     if not re.fullmatch("[0-9]{0,9}", url.path):
-        raise StoreError(f"store URL names the database {url.path!r}: Redis has numbers, as /0")
+        raise StoreError(f"store URL names the database {url.path!r}", "Redis has numbers, as /0")
     replicas = url.number("replicas", 0)
 
     async def connect(address: Address) -> Connection:
@@ -99,7 +99,7 @@ async def _master(url: ServerUrl, sentinel: Address) -> Address:
     except StoreError:
         found = await ask(Pipeline(sentinel, url.tls, user=url.user, password=url.password))
     if found is None:
-        raise StoreError(f"this Sentinel knows no master {name!r}: correct ?sentinel= in the store's URL")
+        raise StoreError(f"this Sentinel knows no master {name!r}", "correct ?sentinel= in the store's URL")
     return Address(found[0].decode(), int(found[1]))
 
 

@@ -59,7 +59,7 @@ class Pipeline:
             await self._socket.connect()  # type: ignore[no-untyped-call]
             await self.ask_alone("PING")
         except exceptions.AuthenticationError as error:
-            raise StoreError(f"{reason_of(error)}: {WRONG_LOGIN}") from None
+            raise StoreError(reason_of(error), WRONG_LOGIN) from None
 
     async def ask_alone(self, *command: str | bytes | int) -> Any:
         await self._send(command)
@@ -104,4 +104,4 @@ def _result(answer: Any) -> Any:
     if is_demoted or isinstance(answer, exceptions.NoScriptError) or reason.startswith(("BUSY", "UNBLOCKED")):
         raise StoreUnavailable(reason)
     way_out = next((way for sign, way in _WAYS_OUT.items() if sign in reason), "see the server's log")
-    raise StoreError(f"{reason}: {way_out}")
+    raise StoreError(reason, way_out)

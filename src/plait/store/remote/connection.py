@@ -128,7 +128,7 @@ class Connection(ABC):
         """End the connection: all calls raise StoreUnavailable."""
         if self.failure is None:
             self.failure = StoreUnavailable(
-                f"{self.name}: {reason}: check the server and the network path to it"
+                f"{self.name}: {reason}", "check the server and the network path to it"
             )
             self.interest.wake_all()
             self._cancel_tasks()

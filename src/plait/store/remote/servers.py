@@ -64,7 +64,7 @@ class Servers(Generic[T]):
                 raise StoreError(f"{self._kind} {address}: {failure}") from failure
         reasons = "; ".join(f"{address}: {reason_of(errors[address])}" for address in sorted(errors))
         raise StoreUnavailable(
-            f"{self._kind} {reasons}: check the servers, and the store's URL and TLS files"
+            f"{self._kind} {reasons}", "check the servers, and the store's URL and TLS files"
         )
 
 

@@ -110,7 +110,7 @@ class RemoteStore(Driver):
                     async for batch in batches:
                         if outages != self._outages:
                             raise StoreUnavailable(
-                                f"{connection.name}: no answer for {PATIENCE_S:g} s: check the server"
+                                f"{connection.name}: no answer for {PATIENCE_S:g} s", "check the server"
                             )
                         if batch.changes:
                             yield batch
@@ -207,7 +207,7 @@ class RemoteStore(Driver):
             if attempt.cancelled():
                 # A library has cancelled a future of its own. Passed on, this would end the caller silently.
                 if clock() > deadline:
-                    raise StoreUnavailable("the connection ended while it was made: check the server")
+                    raise StoreUnavailable("the connection ended while it was made", "check the server")
             elif not isinstance(attempt.exception(), StoreUnavailable) or clock() > deadline:
                 return attempt.result()
 
@@ -270,6 +270,6 @@ class RemoteStore(Driver):
 
     def _check_usable(self) -> None:
         if self._closing is not None:
-            raise StoreError("the store is closed: open it again")
+            raise StoreError("the store is closed", "open it again")
         if self._loss is not None:
             raise CommitsLost(self._loss)

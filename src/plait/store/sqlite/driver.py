@@ -153,7 +153,7 @@ class SqliteStore(Driver):
 
     def _check_open(self) -> None:
         if self._closed:
-            raise StoreError(f"store {self._path} is closed: open it again")
+            raise StoreError(f"store {self._path} is closed", "open it again")
 
     async def _run(self, work: Callable[[Unpack[_Args]], _T], *args: *_Args) -> _T:
         self._check_open()
@@ -279,4 +279,4 @@ class BellListener:
 
 
 def _inotify_error(code: int, limit: str) -> StoreError:
-    return StoreError(f"inotify: {os.strerror(code)}: raise {limit} (sysctl -w {limit}=1024)")
+    return StoreError(f"inotify: {os.strerror(code)}", f"raise {limit} (sysctl -w {limit}=1024)")

@@ -295,8 +295,8 @@ class SqliteFile:
                     raise explain(self._path, error) from error
             if time.monotonic() > deadline or self._stopping.is_set():
                 raise StoreUnavailable(
-                    f"store {self._path}: another process has kept it locked for {self._patience_s} s: "
-                    f"find it (fuser {self._path}) and end it"
+                    f"store {self._path}: another process has kept it locked for {self._patience_s} s",
+                    f"find it (fuser {self._path}) and end it",
                 )
             import random  # Listings rarely wait, and start faster without it.
 
@@ -328,7 +328,7 @@ class SqliteFile:
         except FileNotFoundError:
             same = False
         if not same:
-            raise StoreReplaced(f"store {self._path} was removed or replaced while in use: start again")
+            raise StoreReplaced(f"store {self._path} was removed or replaced while in use", "start again")
         return self._db
 
     def _hold_bell(self) -> None:
@@ -337,7 +337,7 @@ class SqliteFile:
         except OSError as error:
             bell = f"{self._path}-bell"
             raise StoreError(
-                f"store {bell}: {error.strerror}: give this user the right to write it"
+                f"store {bell}: {error.strerror}", "give this user the right to write it"
             ) from error
 
     def _due(self, db: sqlite3.Connection) -> list[LeaseId]:

@@ -62,7 +62,7 @@ def open_database(path: Path, synchronous: str) -> tuple[sqlite3.Connection, os.
         _check_origin(db, path)
         (mode,) = db.execute("PRAGMA journal_mode = WAL").fetchone()
         if mode != "wal":
-            raise StoreError(f"store {path}: no write-ahead log on this file system: use a local disk")
+            raise StoreError(f"store {path}: no write-ahead log on this file system", "use a local disk")
         db.execute(f"PRAGMA synchronous = {synchronous}")
         if _pragma(db, "user_version") == 0:
             db.executescript(_SCHEMA)
@@ -96,14 +96,16 @@ def _make(path: Path) -> None:
 
 
 def _no_right(path: Path, reason: str | None) -> StoreError:
-    return StoreError(f"store {path}: {reason}: give this user the right to write the file and its directory")
+    return StoreError(
+        f"store {path}: {reason}", "give this user the right to write the file and its directory"
+    )
 
 
 def _check_directory(path: Path) -> None:
     if not path.parent.is_dir():
-        raise StoreError(f"store {path}: no directory {path.parent}: create it (mkdir -p {path.parent})")
+        raise StoreError(f"store {path}: no directory {path.parent}", f"create it (mkdir -p {path.parent})")
     if path.is_dir():
-        raise StoreError(f"store {path} is a directory: name a file in it, as {path / 'plait.db'}")
+        raise StoreError(f"store {path} is a directory", f"name a file in it, as {path / 'plait.db'}")
 
 
 def _check_origin(db: sqlite3.Connection, path: Path) -> None:
@@ -113,10 +115,11 @@ def _check_origin(db: sqlite3.Connection, path: Path) -> None:
     (tables,) = db.execute("SELECT count(*) FROM sqlite_schema").fetchone()
     db.execute("COMMIT")
     if application_id != APPLICATION_ID and (tables or application_id):
-        raise StoreError(f"store {path} is a database of another program: name another file")
+        raise StoreError(f"store {path} is a database of another program", "name another file")
     if version > SCHEMA_VERSION:
         raise StoreError(
-            f"store {path} has schema {version}, this program knows up to {SCHEMA_VERSION}: use a newer Plait"
+            f"store {path} has schema {version}, this program knows up to {SCHEMA_VERSION}",
+            "use a newer Plait",
         )
 
 
@@ -130,20 +133,20 @@ def explain(path: Path, error: sqlite3.Error) -> StoreError:
     match getattr(error, "sqlite_errorcode", 0) & 0xFF:
         case sqlite3.SQLITE_NOTADB:
             return StoreError(
-                f"store {path} is not an SQLite database: name another file, or move this one away"
+                f"store {path} is not an SQLite database", "name another file, or move this one away"
             )
         case sqlite3.SQLITE_CORRUPT:
             return StoreError(
-                f"store {path} is damaged ({error}): restore a backup, or try `sqlite3 {path} .recover`"
+                f"store {path} is damaged ({error})", f"restore a backup, or try `sqlite3 {path} .recover`"
             )
         case sqlite3.SQLITE_FULL:
-            return StoreUnavailable(f"store {path}: the disk is full, nothing was written: free some space")
+            return StoreUnavailable(f"store {path}: the disk is full, nothing was written", "free some space")
         case sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM | sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_AUTH:
             return StoreError(
-                f"store {path}: {error}: give this user the right to write the file, its -wal and -shm files "
-                "and their directory"
+                f"store {path}: {error}",
+                "give this user the right to write the file, its -wal and -shm files and their directory",
             )
         case sqlite3.SQLITE_IOERR:
-            return StoreUnavailable(f"store {path}: {error}: check the disk and the kernel log")
+            return StoreUnavailable(f"store {path}: {error}", "check the disk and the kernel log")
         case _:
             return StoreError(f"store {path}: {error}")

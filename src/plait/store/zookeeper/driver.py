@@ -140,6 +140,6 @@ class ZookeeperLog:
         try:
             return await self._client.call(request)
         except NoAuthError:
-            raise StoreError(f"{self._path} belongs to another login: {WRONG_LOGIN}") from None
+            raise StoreError(f"{self._path} belongs to another login", WRONG_LOGIN) from None
         except QuotaExceededError:
-            raise StoreError(f"{self._path} is full: raise its quota") from None
+            raise StoreError(f"{self._path} is full", "raise its quota") from None

@@ -41,6 +41,7 @@ from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
+from plait.model.messages import Message
 from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -114,7 +115,7 @@ class Proxy:
             if self._settings is None or pair not in self._settings.certificates
         ]
         for fault in (await to_its_end(partial(CertificateFiles().read, new)))[1]:
-            raise Invalid(fault.text)
+            raise Invalid(fault.problem, fault.remedy)
         async with self._wiring_turn:
             await self._wire(settings)
 
@@ -173,7 +174,7 @@ class Proxy:
                     try:
                         problem = "" if self._settings is None else await self._wire(self._settings)
                     except FAILURES as error:
-                        problem, self._wiring = str(error), None
+                        problem, self._wiring = Message.quoting(error), None
                         self._ports.known.clear()
                     self._report(ports=problem)
                 if not problem:
@@ -229,7 +230,7 @@ class Proxy:
         self._plan = plan
         self._checks.want(plan.probes)
         self._sites_changed.set()
-        return "; ".join([*problems, *plan.problems][:3])
+        return Message.joined([*problems, *plan.problems][:3])
 
     def _peers(self, own: Port) -> tuple[str, ...]:
         """Return the addresses of the other proxies."""
@@ -256,9 +257,11 @@ class Proxy:
                 log.info("proxy has its configuration", names=len(sites))
                 self._checked_at = 0.0
         except HttpError as error:
-            return f"Caddy refuses its configuration ({caddy.printable(str(error))}): see {faults.JOURNAL}"
+            return Message(
+                f"Caddy refuses its configuration ({caddy.printable(str(error))})", f"see {faults.JOURNAL}"
+            )
         except OSError:
-            return f"Caddy does not answer: run 'plait proxy setup' again, or see {faults.JOURNAL}"
+            return Message("Caddy does not answer", f"run 'plait proxy setup' again, or see {faults.JOURNAL}")
         self._reloads.loaded(sites, monotonic())
         if monotonic() - self._checked_at > CERTIFICATES_CHECK_S:
             self._certificates, self._checked_at = {}, monotonic()
@@ -272,7 +275,7 @@ class Proxy:
             self._ports.known.clear()
             self._wiring = None
             self._store_changed.set()
-            return f"Caddy does not listen in the namespace {self._namespace}: restart it"
+            return Message(f"Caddy does not listen in the namespace {self._namespace}", "restart it")
         lacking = [name for name in host_names(plan.sites) if not _is_fine(self._certificates.get(name))]
         reasons = await to_its_end(partial(caddy.failures, settings)) if lacking else {}
         self._ordering = {
@@ -316,7 +319,9 @@ class Proxy:
 
     def _report(self, **problems: str) -> None:
         self._problems |= problems
-        self._site.engine.components.set(COMPONENT, "; ".join(filter(None, self._problems.values())) or "ok")
+        self._site.engine.components.set(
+            COMPONENT, Message.joined(filter(None, self._problems.values())) or "ok"
+        )
 
 
 def _is_fine(certificate: Validity | None) -> bool:
