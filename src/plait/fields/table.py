@@ -64,7 +64,7 @@ class Field(NamedTuple):
     """A field of a table. `type` is that of the value, or of each value if it `is_list`.
 
     `parse` returns the canonical value of a text, or raises Invalid. `stored`: the entity's attribute, if it
-    has another name; None if the entity has no such attribute. `setting`: the keyword of `Intent`, if it is
+    has another name or a dotted path; None if it has none. `setting`: the keyword of `Intent`, if it is
     not that name. `refers_to`: the kind of object that the value names; the entity has its id.
 
     For manifests only: `is_chosen`: Plait chooses a value that is left out. `is_pruned`: pruning resets a
@@ -96,7 +96,7 @@ class Field(NamedTuple):
 
     def of(self, entity: object) -> Any:
         """Return the canonical form of an entity's value."""
-        value = getattr(entity, self.stored or "")
+        value = attrgetter(self.stored or "")(entity)
         return value if self.notation is None else self.map(self.notation.write, value)
 
     def map(self, convert: Callable[[Any], Any], value: Any) -> Any:
@@ -135,7 +135,7 @@ def _declared(of: Any) -> Mapping[str, Field]:
             type=get_args(hint)[0] if is_list else hint,
             is_list=is_list,
             stored=stored,
-            setting=field.setting or stored or each.name,
+            setting=field.setting or (stored or each.name).rpartition(".")[2],
             is_pruned=field.is_pruned and not field.is_chosen,
         )
     return found

@@ -42,6 +42,7 @@ class HttpRouteFields:
         "Its only clients: addresses, prefixes or devices [all].",
         Notation(syntax.client, str),
         Flag("--allow CLIENTS", "An address, a prefix, 'devices' or 'all'; repeatable."),
+        stored="own_options.allow",
     )
     users: tuple[str, ...] = option(
         (),
@@ -52,6 +53,7 @@ class HttpRouteFields:
             "Require this login, with a hash of 'caddy hash-password'; repeatable.",
             clear=("--no-users", "Require no login."),
         ),
+        stored="own_options.users",
     )
     redirects: tuple[str, ...] = option(
         (),
@@ -62,21 +64,25 @@ class HttpRouteFields:
             "Another host name that redirects to this one; repeatable.",
             clear=("--no-redirects", "Remove all redirects."),
         ),
+        stored="own_options.redirects",
     )
     backend: BackendProtocol = option(
         BackendProtocol.HTTP,
         "Protocol of the backends.",
         Flag("--backend", "The protocol of the backends [default: http]."),
+        stored="own_options.backend",
     )
     sticky: bool = option(
         False,
         "A cookie keeps each browser at its backend.",
         Flag("--sticky/--no-sticky", "Keep each browser at its backend, by a cookie."),
+        stored="own_options.sticky",
     )
     strip: bool = option(
         False,
         "The route's path is removed from requests.",
         Flag("--strip/--no-strip", "Remove the route's path from requests."),
+        stored="own_options.strip",
     )
 
 

@@ -91,12 +91,13 @@ class HttpRoutes(NamedObjects[HttpRoute]):
         **options: Any,
     ) -> HttpRoute:
         """Change the given fields. Raises NotFound, Taken, InUse, Full, Invalid."""
-        fields = given({"name": name if name is UNSET else route_name(name), "port": port, **options})
+        fields = given({"name": name if name is UNSET else route_name(name), "port": port})
 
         async def make(failed: Failed) -> Plan[HttpRoute]:
             before, revision = await self.find(ref)
             target, at = await self._resolve(Service, before.service if service is UNSET else service)
-            after = replace(before, service=target.id, **fields)
+            own_options = RouteOptions(**asdict(before.own_options) | given(options))
+            after = replace(before, service=target.id, own_options=own_options, **fields)
             port_of(target, after.port)
             if after != before:
                 _refuse_declared(before)
@@ -122,7 +123,7 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
         def with_options(route: HttpRoute) -> HttpRoute:
             return (
-                replace(route, **asdict(options))
+                replace(route, own_options=options)
                 if container is None
                 else route.with_label(container, options)
             )

@@ -91,8 +91,7 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     and it is deleted with the last of these ports. `other_ports`: the containers of such a route that ask for
     another port of the service, as a new release does beside the old one.
 
-    `labelled`: the containers that ask for options, the newest last. The fields before it are the route's own
-    `RouteOptions`.
+    `own_options`: from a command or a file. `labelled`: the containers that ask for some, the newest last.
     """
 
     kind: ClassVar[str] = "http route"
@@ -105,12 +104,7 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     containers: tuple[str, ...] = ()
     is_declared: bool = False
     other_ports: tuple[tuple[str, int], ...] = ()
-    allow: tuple[str, ...] = ()
-    users: tuple[str, ...] = ()
-    redirects: tuple[str, ...] = ()
-    backend: BackendProtocol = BackendProtocol.HTTP
-    sticky: bool = False
-    strip: bool = False
+    own_options: RouteOptions = PLAIN
     labelled: tuple[tuple[str, RouteOptions], ...] = ()
 
     def __post_init__(self) -> None:
@@ -138,8 +132,7 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     @property
     def asked_options(self) -> list[RouteOptions]:
         """The options that anybody asks for: the route's own first, and then the newest container's."""
-        own = RouteOptions(**{field: getattr(self, field) for field in RouteOptions.__struct_fields__})
-        asked = (own, *(options for _, options in reversed(self.labelled)))
+        asked = (self.own_options, *(options for _, options in reversed(self.labelled)))
         return [options for options in dict.fromkeys(asked) if options != PLAIN]
 
     @property
