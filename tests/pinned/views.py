@@ -12,7 +12,6 @@ from tests.trace.scenes import direct_scene, outside_scene
 from tests.trace.test_gateway_routes import routing
 
 from plait.apps.taps import DROPS
-from plait.features.devices.model import LINK_PREFIX
 from plait.features.domains.view import DomainAddress
 from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
@@ -20,7 +19,7 @@ from plait.features.plugins.view import Plugin, Plugins
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
-from plait.model.entities import OtherNames, Port
+from plait.model.entities import DEVICE_LINK_PREFIX, OtherNames, Port
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
 from plait.model.policy import Direction, Rule
@@ -97,7 +96,7 @@ def _learned(view: View) -> list[Change]:
     )
     return [
         *(Change(type(each), each.id, each) for each in with_ids),
-        Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE, device=f"{LINK_PREFIX}0a")),
+        Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE, device=f"{DEVICE_LINK_PREFIX}0a")),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
         Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
         Change(Plugins, "", Plugins((Plugin("missing", None),))),

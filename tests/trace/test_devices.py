@@ -6,20 +6,19 @@ from tests.trace.scenes import routed_scene, scene
 from tests.trace.scenes.scene import A, B, R, S
 
 from plait.compile import compile_all
-from plait.features.devices.model import LINK_PREFIX
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.reasons import CONFINED
 from plait.flows.trace import Dropped
 from plait.model.addresses import HOST_MACS
-from plait.model.entities import Endpoint, Network, Port
+from plait.model.entities import DEVICE_LINK_PREFIX, Endpoint, Network, Port
 from plait.model.view.records import Change
 
 
 @pytest.mark.parametrize(("sender", "target", "passes"), [(A, R, False), (A, S, True), (B, R, True)])
 def test_only_packets_from_a_device_to_a_host_are_dropped(sender, target, passes):
     view = scene.world()
-    device = replace(view.get(Port, A.name), device=f"{LINK_PREFIX}0a")
+    device = replace(view.get(Port, A.name), device=f"{DEVICE_LINK_PREFIX}0a")
     host = replace(view.get(Endpoint, R.name), mac=f"{HOST_MACS}:12:34")
     view.apply([Change(Port, A.name, device), Change(Endpoint, R.name, host)])
     macs = map(mac_number, (sender.mac, host.mac if target is R else target.mac))
@@ -30,7 +29,7 @@ def test_only_packets_from_a_device_to_a_host_are_dropped(sender, target, passes
 @pytest.mark.parametrize("physical", [None, "lan"])
 def test_a_router_takes_a_device_into_no_external_network(physical):
     view, sender, target = routed_scene.world(), routed_scene.A, routed_scene.B
-    device = replace(view.get(Port, sender.name), device=f"{LINK_PREFIX}0a")
+    device = replace(view.get(Port, sender.name), device=f"{DEVICE_LINK_PREFIX}0a")
     network = Network(id=target.network, name=target.network, vni=200, physical=physical)
     view.apply([Change(Port, sender.name, device), Change(Network, network.id, network)])
     macs = map(mac_number, (sender.mac, routed_scene.gateway_mac(sender.network, 4)))

@@ -267,6 +267,7 @@ async def _refusal(store: Store, answer: WhyVerdict) -> str:
     """Return why a feature keeps one of the ends out of the connection; "" if none does."""
     passages = answer.there, *(each.there for each in (answer.served.choices if answer.served else ()))
     is_external = answer.entering is not None or any(_is_external(answer.stored, each) for each in passages)
+    is_external |= answer.attempt is not None and answer.attempt.domain is not None
     for port in filter(None, (answer.source, answer.target)):
         for feature in FEATURE_DIAGNOSIS:
             if reason := await feature.refusal(store, port, is_external=is_external):

@@ -441,6 +441,10 @@ _OF_CNI = re.compile(r"-[0-9a-f]{6}\Z")
 """The suffix behind a container's name in the name of its port."""
 
 
+DEVICE_LINK_PREFIX = "plaitd-"
+"""The beginning of the name of a laptop's or phone's link."""
+
+
 class Port(Titled, frozen=True, kw_only=True, gc=False):
     """The attachment of one endpoint to a network.
 
@@ -543,6 +547,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     def shown_name(self) -> str:
         """The name by which users know its endpoint: its container's or device's, or else its own."""
         return self.container_name or self.of_device or self.name
+
+    @property
+    def is_of_device(self) -> bool:
+        """Whether its endpoint is a laptop or phone, which reaches the internet without Plait."""
+        return (self.device or "").startswith(DEVICE_LINK_PREFIX)
 
     @property
     def stack(self) -> str | None:

@@ -177,9 +177,11 @@ def resolvable(groups: Iterable[Group], rules: Iterable[Rule]) -> frozenset[str]
 
 def name_refused_by(port: Port, name: str, *, groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
     """Return the security group that keeps a port from resolving a name outside of Plait; None if it may."""
+    if port.is_of_device or not port.security:
+        return None
     groups = [group for group in groups if group.id in port.groups]
     rules = [rule for rule in rules if rule.group in port.groups]
-    if not port.security or not resolvable(groups, rules).isdisjoint(domains.covering(name)):
+    if not resolvable(groups, rules).isdisjoint(domains.covering(name)):
         return None
     return dns_restricted_by(groups, rules)
 

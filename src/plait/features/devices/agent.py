@@ -20,7 +20,6 @@ from plait.agent.part import DevicePart, Part, Task
 from plait.features.devices import host
 from plait.features.devices.model import (
     DEVICES,
-    LINK_PREFIX,
     SESSION_S,
     SEVERAL_NETWORKS,
     Device,
@@ -32,7 +31,7 @@ from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
 from plait.features.devices.view import DEVICE_KEY, Desired, ServesDevices, desired
 from plait.model.domains import is_public
-from plait.model.entities import Port
+from plait.model.entities import DEVICE_LINK_PREFIX, Port
 from plait.model.faults import FaultKind
 from plait.model.view.records import Change, Key
 from plait.net.host_uplink.link import public_addresses
@@ -87,7 +86,7 @@ class DeviceServer(DevicePart):
         self, requests: Sequence[PlugRequest], attached: Callable[[str], str | None]
     ) -> Sequence[PlugRequest]:
         """Create a device's veth before the switch looks for it. `run` reports a failure, and tries again."""
-        for request in (each for each in requests if each.device.startswith(LINK_PREFIX)):
+        for request in (each for each in requests if each.device.startswith(DEVICE_LINK_PREFIX)):
             async with self._namespace_lock:
                 with suppress(*UNUSABLE):
                     await to_its_end(partial(self._namespace.add_link, request.device))

@@ -5,7 +5,7 @@ import time
 from plait.diagnose.extension import Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
-from plait.features.devices.model import Device, device_of
+from plait.features.devices.model import Device
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.lookup.uses import uses_of
 from plait.model.addresses import is_host_mac
@@ -40,18 +40,20 @@ class _Devices(Diagnosis):
         )
 
     async def refusal(self, store: Store, port: Port, *, is_external: bool) -> str:
-        if device_of(port) is None:
+        if not port.is_of_device:
             return ""
         device = next(iter((await uses_of(store, port.id)).by(Device)), None)
         if device is not None and device.is_expired(time.time()):
             remedy = f"'plait device set {device.name} --expires 30d' renews it"
             return f"device {device.name!r} has expired at {utc_text(device.expires_at)}: {remedy}"
         if is_external:
-            return f"{port.shown_name!r} is a device, which reaches no host, and nothing outside of Plait"
+            return (
+                f"{port.shown_name!r} is a device, whose tunnel reaches no host, and nothing outside of Plait"
+            )
         return ""
 
     def separation(self, sender: Port, receiver: Port) -> str:
-        if device_of(sender) is None or not is_host_mac(receiver.mac):
+        if not sender.is_of_device or not is_host_mac(receiver.mac):
             return ""
         return f"{receiver.name!r} is a host's own port, and device {sender.name!r} reaches no host"
 

@@ -9,7 +9,6 @@ a service's backend later. Both tables follow the load balancer and the routers.
 
 from collections.abc import Iterator
 
-from plait.features.devices.model import device_of
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow, flow
 from plait.flows.pipeline import CONFINED_PRIORITY, Table
@@ -23,7 +22,7 @@ _HOSTS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a device's port that is plugged in here."""
-    if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or device_of(port) is None:
+    if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or not port.is_of_device:
         return
     yield flow(Table.EXIT, CONFINED_PRIORITY, match(in_port=ofport), b"")
     yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, eth_dst=_HOSTS), b"")

@@ -7,14 +7,19 @@ from msgspec import Struct, field
 
 from plait.model import checks, mesh
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, MAX_UDP_PORT, Entity, Port, ProjectObject
+from plait.model.entities import (
+    DEFAULT_PROJECT,
+    DEVICE_LINK_PREFIX,
+    MAX_UDP_PORT,
+    Entity,
+    ProjectObject,
+)
 
 DEVICES = "devices"
 """The ability of an agent to end the tunnels of devices."""
 
 SEVERAL_NETWORKS = "devices in several networks"
 
-LINK_PREFIX = "plaitd-"
 """The name of a device's veth is this prefix and the device's id, or a new id in its other networks."""
 MAX_HOSTS = 4
 MAX_NETWORKS = 8
@@ -86,16 +91,10 @@ class Device(ProjectObject, frozen=True, kw_only=True, gc=False):
     @property
     def link(self) -> str:
         """The veth by which its port is plugged in."""
-        return LINK_PREFIX + self.id
+        return DEVICE_LINK_PREFIX + self.id
 
     def is_expired(self, now: float) -> bool:
         return self.expires_at is not None and now >= self.expires_at
-
-
-def device_of(port: Port) -> str | None:
-    """Return the id in the link of a device's port; None for other ports."""
-    link = port.device or ""
-    return link.removeprefix(LINK_PREFIX) if link.startswith(LINK_PREFIX) else None
 
 
 class DeviceHost(Entity, frozen=True, kw_only=True, gc=False):

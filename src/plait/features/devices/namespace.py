@@ -21,8 +21,8 @@ from functools import partial
 from pathlib import Path
 from time import monotonic, sleep
 
-from plait.features.devices.model import LINK_PREFIX
 from plait.features.devices.view import Desired, DeviceLink, DeviceRoute
+from plait.model.entities import DEVICE_LINK_PREFIX
 from plait.model.topology import span
 from plait.net import links, namespaces, nftables, wireguard
 from plait.net.host_uplink.link import versions
@@ -102,7 +102,7 @@ class DeviceNamespace:
     def _links(self) -> dict[str, int]:
         """Return the devices' veths with their indexes in the namespace; none if that is missing."""
         found = inside(self.name, socket.if_nameindex) if namespaces.exists(self.name) else []
-        return {name: index for index, name in found if name.startswith(LINK_PREFIX)}
+        return {name: index for index, name in found if name.startswith(DEVICE_LINK_PREFIX)}
 
     # -- WireGuard
 

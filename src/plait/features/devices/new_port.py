@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from plait.features.devices.model import LINK_PREFIX
 from plait.features.devices.records import address_claim
 from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, born
@@ -16,7 +15,7 @@ from plait.intent.ports.draft import PortDraft, refuse_taken
 from plait.intent.ports.port_spec import PortSpec, check_policy
 from plait.intent.ports.ports import Ports
 from plait.model.checks import Invalid
-from plait.model.entities import Port
+from plait.model.entities import DEVICE_LINK_PREFIX, Port
 from plait.model.topology import span
 from plait.store.api import Compare, Write
 from plait.store.kinds import records_of
@@ -54,7 +53,7 @@ class NewPort:
             await refuse_taken(self._store, last, failed, chosen=last.ips, chosen_mac=True)
             await self._draft.learn(last, failed, self._searches)
         check_network(view := await load(self._store, self._ports.project, self._network))
-        port = replace(await self._addressed(view), device=LINK_PREFIX + link, **fields)
+        port = replace(await self._addressed(view), device=DEVICE_LINK_PREFIX + link, **fields)
         port, in_groups = await self._ports.in_groups(port, tuple(groups))
         self._last = port
         check_policy(port)

@@ -6,7 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.features import FeatureKey
-from plait.features.devices.model import Device, device_of
+from plait.features.devices.model import Device
 from plait.features.devices.records import on_host
 from plait.model.entities import Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4, resolver_of
@@ -66,7 +66,7 @@ def desired(view: View, now: float) -> Desired:
     """Return the state of the namespace at a time, in seconds since 1970."""
     lens = Lens(view)
     peers: dict[str, tuple[str, ...]] = {}
-    links = {port.id: _closed_link(lens, port) for port in view.all(Port) if device_of(port) is not None}
+    links = {port.id: _closed_link(lens, port) for port in view.all(Port) if port.is_of_device}
     for device in (each for each in view.all(Device) if not each.is_expired(now)):
         peers[device.public_key] = ()
         ports = [port for each in device.ports if each.port in links and (port := lens.port(each.port))]

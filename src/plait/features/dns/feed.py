@@ -6,7 +6,6 @@ from itertools import islice
 from plait.agent.engine import Engine
 from plait.apps import balance
 from plait.apps.security_groups import logs
-from plait.features.devices.model import device_of
 from plait.features.dns.resolver.entries import (
     CLIENT,
     ENDPOINT,
@@ -120,7 +119,7 @@ def _client(lens: Lens, ofport: str) -> Client | None:
     if port is None or endpoint is None:
         return None
     record = lens.port(port)
-    if record is not None and device_of(record) is not None:
+    if record is not None and record.is_of_device:
         # A laptop has its own access to the internet, but most clients send all their queries here.
         return Client(endpoint.network, lens.networks_beside(port), port=port, has_foreign_egress=True)
     other_names = OtherNames.FORWARD if record is None else record.other_names

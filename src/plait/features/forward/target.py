@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.features.devices.model import device_of
 from plait.features.forward.records import FORWARDS
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, SoughtName, some
@@ -159,7 +158,7 @@ async def _backends(store: Store, service: Service, port: ServicePort, caller: s
 async def _host_of(store: Store, port: Port) -> LiveHost:
     """Return the host that can connect to a port now. Raises NotUp."""
     show = f"see 'plait port show {port.name}'"
-    if device_of(port) is not None:
+    if port.is_of_device:
         raise NotUp(f"port {port.name!r} is a device", "name a container or a VM")
     if port.is_auxiliary or port.project == host_uplink.PROJECT:
         raise NotUp(f"port {port.name!r} belongs to Plait itself", "name a container or a VM")

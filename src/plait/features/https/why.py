@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from plait.diagnose.targets import Entrance, entrance_of
 from plait.diagnose.why import Question, WhyVerdict, why, why_from_outside
-from plait.features.devices.model import device_of
 from plait.features.https import faults
 from plait.features.https.intent import HttpRoutes
 from plait.features.https.model import HTTP_PORT, HTTPS_PORT, PROXY_PROJECT, HttpRoute
@@ -94,9 +93,7 @@ async def _onwards(intent: Intent, route: HttpRoute, proxy: Port, first: WhyVerd
 def _refusal(route: HttpRoute, site: Site, first: WhyVerdict) -> str:
     options, sender = route.options, first.source
     if first.entering is None:
-        is_device = (
-            sender is not None and device_of(sender) is not None and sender.network == site.service.network
-        )
+        is_device = sender is not None and sender.is_of_device and sender.network == site.service.network
         is_admitted = is_device and (DEVICES in options.allow or not options.limits_clients)
         return "" if is_admitted else "admits only the devices of the site's own network at this address"
     client = str(spelling.address(first.entering.client))

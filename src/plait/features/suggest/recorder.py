@@ -14,7 +14,6 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from plait.features.devices.model import device_of
 from plait.features.https.paths import SiteBackend, read_backends
 from plait.features.https.proxy.addresses import address_of
 from plait.features.observe.inquiry import Inquiry, inquire
@@ -212,7 +211,7 @@ class Recorder:
         """A lookup waits for its container's name. A device's are a person's browsing, and are left out."""
         lookups, self._inquiry.lookups = self._inquiry.lookups, []
         for id, name in lookups:
-            if (port := self._ports.get(id)) is None or device_of(port) is not None:
+            if (port := self._ports.get(id)) is None or port.is_of_device:
                 continue
             if has_lasting_name(port):
                 part.lookups.append((node_of(port), name))

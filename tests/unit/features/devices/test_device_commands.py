@@ -160,6 +160,15 @@ def test_a_host_under_a_controller_is_refused(plait, ana, refused, tmp_path, mon
     refused("device", "add", "bob", "--network", "web", "--host", "h4", says="driven by a controller")
 
 
+def test_why_does_not_blame_restricted_dns_for_a_device(plait, ana):
+    plait.ok("group", "set", "admins", "--restrict-dns")
+    plait.ok("port", "create", "vm", "--network", "web", "--group", "admins")
+    assert "restricts DNS" in plait("why", "vm", "www.example.org:443").out
+    answer = plait("why", "ana", "www.example.org:443").out
+    assert "nothing outside of Plait" in answer
+    assert "--domain" not in answer
+
+
 def test_why_names_the_expiry(plait, ana):
     plait.ok("port", "create", "db", "--network", "web")
     plait.ok("device", "set", "ana", "--expires", "0s")
