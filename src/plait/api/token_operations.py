@@ -8,9 +8,8 @@ import click
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role, Token
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
-from plait.operations.operation import DEFAULT_PROJECT, Context, Operations
+from plait.operations.operation import DEFAULT_PROJECT, Context, Operations, UsageError
 from plait.operations.parameters import SECONDS, OneOf
 from plait.operations.results import Columns, Result, deleted
 from plait.store import keys

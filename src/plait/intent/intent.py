@@ -8,9 +8,8 @@ from functools import cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from plait.model import checks, numbers
+from plait.model import checks
 from plait.model.entities import DEFAULT_PROJECT
-from plait.model.numbers import Space
 from plait.store.api import Store
 
 if TYPE_CHECKING:
@@ -39,6 +38,7 @@ if TYPE_CHECKING:
     from plait.intent.services.backends import Backends
     from plait.intent.services.declarations import Declarations
     from plait.intent.services.services import Services
+    from plait.model.numbers import Space
 
 
 def _part(path: str, *needs: str, package: str = "intent") -> Any:
@@ -87,20 +87,26 @@ class Intent:
     mirrors: "Mirrors" = _part("mirrors.intent:Mirrors", "_vnis", package="features")
     devices: "Devices" = _part("devices.intent:Devices", package="features")
 
-    def __init__(self, store: Store, *, project: str = DEFAULT_PROJECT, vnis: Space | None = None) -> None:
+    def __init__(self, store: Store, *, project: str = DEFAULT_PROJECT, vnis: "Space | None" = None) -> None:
         """`vnis`: those that networks and routers get without asking for one (default 4096 to 16777215)."""
         checks.name(project, "project")
         self.store = store
         self.project = project
-        self._vnis = vnis or numbers.vnis()
+        self._given_vnis = vnis
+
+    @cached_property
+    def _vnis(self) -> "Space":
+        from plait.model import numbers  # A listing allocates nothing.
+
+        return self._given_vnis or numbers.vnis()
 
     def on(self, store: Store) -> "Intent":
         """Return the same project in another store."""
-        return Intent(store, project=self.project, vnis=self._vnis)
+        return Intent(store, project=self.project, vnis=self._given_vnis)
 
     def within(self, project: str) -> "Intent":
         """Return another project in the same store."""
-        return Intent(self.store, project=project, vnis=self._vnis)
+        return Intent(self.store, project=project, vnis=self._given_vnis)
 
     def load(self) -> None:
         """Import all parts now, for a process that lives longer than a command.

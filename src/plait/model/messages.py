@@ -43,8 +43,8 @@ class Message(str):
 class PlaitError(Exception):
     """An error that a user can fix. `problem` may be a whole `Message`."""
 
-    def __init__(self, problem: str = "", remedy: str = "") -> None:
-        super().__init__(Message(problem, remedy) if remedy else problem)
+    def __init__(self, problem: object = "", remedy: str = "") -> None:
+        super().__init__(Message(str(problem), remedy) if remedy else problem)
 
     @property
     def remedy(self) -> str:

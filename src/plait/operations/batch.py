@@ -7,7 +7,7 @@ from typing import NamedTuple, NotRequired, TextIO, TypedDict
 import click
 
 from plait.input_file import text_of
-from plait.operations.errors import UsageError
+from plait.operations.operation import UsageError
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result
 

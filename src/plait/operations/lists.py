@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
 
 import click
 
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, Page, Work
+from plait.operations.operation import Context, Page, UsageError, Work
 from plait.operations.parameters import OneOf
 from plait.operations.results import ChangedRows, Columns, Result, Row, Table
 

@@ -40,6 +40,22 @@ _EXAMPLES = "\b\nExamples:"
 """click does not rewrap a paragraph that begins with a backspace."""
 
 
+class CommandError(click.ClickException):
+    """An operation has failed. The API answers with the remedy in a field of its own."""
+
+    def __init__(self, problem: str, remedy: str) -> None:
+        super().__init__(f"{problem}: {remedy}")
+        self.remedy = remedy
+
+
+class UsageError(CommandError, click.UsageError):
+    """An operation was called wrongly."""
+
+
+class BadParameter(CommandError, click.BadParameter):
+    """A parameter's type or callback refuses a value. Click adds the parameter's name."""
+
+
 class Operation(click.Command):
     """An operation. `path` is its whole name, like "port create".
 

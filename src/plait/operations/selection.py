@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from plait.model import checks, spelling
 from plait.model.typos import keyword_question
-from plait.operations.errors import UsageError
+from plait.operations.operation import UsageError
 from plait.operations.results import Row, text_of
 
 R = TypeVar("R", bound=Row)

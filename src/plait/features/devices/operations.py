@@ -24,10 +24,9 @@ from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, object_option, timeout_option
+from plait.operations.operation import Context, Operations, UsageError, object_option, timeout_option
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Columns, Remark, Result
 from plait.store.api import Store

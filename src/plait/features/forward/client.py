@@ -12,7 +12,7 @@ from wsproto.utilities import ProtocolError
 from plait.cli.remote import client
 from plait.features.forward.relay import MAX_PAYLOAD_BYTES, SILENCE_S, Broken, Channel, text_of
 from plait.features.forward.spec import PATH, ForwardSpec
-from plait.operations.errors import CommandError
+from plait.operations.operation import CommandError
 
 
 class ApiConnector:
@@ -28,7 +28,7 @@ class ApiConnector:
             try:
                 return text_of((await channel.receive())[1])
             except Broken as error:
-                raise CommandError(error, "try again") from None
+                raise CommandError(str(error), "try again") from None
 
     @asynccontextmanager
     async def connect(self, spec: ForwardSpec, **fields: str) -> AsyncIterator[Channel]:

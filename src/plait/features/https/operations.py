@@ -10,10 +10,9 @@ from plait.features.https import commands
 from plait.features.https.fields import HttpRouteFields, HttpRouteRow, route_rows
 from plait.features.https.model import HttpRoute
 from plait.features.https.states import proxies
-from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations
+from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.results import Columns, Result, tabulated
 
 LIST = ListOf(

@@ -13,9 +13,8 @@ from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata, Metadat
 from plait.fields.table import NamedRow
 from plait.input_file import read_text
 from plait.intent import Intent
-from plait.operations.errors import UsageError
 from plait.operations.objects import Settings, replaces_lists
-from plait.operations.operation import Context, Operations, Work, names_of
+from plait.operations.operation import Context, Operations, UsageError, Work, names_of
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result, detailed, named
 

@@ -8,10 +8,9 @@ import click
 from plait.api.resource import ApiExtension, P, collection
 from plait.features.mirrors.fields import MirrorFields, MirrorRow, mirror_rows
 from plait.features.mirrors.model import Mirror
-from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations
+from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.results import Columns, Result
 
 if TYPE_CHECKING:

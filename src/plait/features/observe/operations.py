@@ -28,8 +28,7 @@ from plait.model import spelling
 from plait.model.observation import Filter, Stage, Verdict
 from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, names_of, operation
+from plait.operations.operation import Context, UsageError, names_of, operation
 from plait.operations.parameters import PORTS, SECONDS, ProtocolName, Written
 from plait.operations.results import Block, Columns, Result, Table
 from plait.store.api import StoreError

@@ -20,8 +20,7 @@ from plait.features.suggest.parameters import RecordingFile
 from plait.intent import Intent
 from plait.intent.errors import IntentError
 from plait.net.files import replace_file
-from plait.operations.errors import CommandError, UsageError
-from plait.operations.operation import Context, operation
+from plait.operations.operation import CommandError, Context, UsageError, operation
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Result
 from plait.store.api import StoreError

@@ -26,6 +26,7 @@ from plait.model.addresses import mac_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Network, Subnet
+from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import ABSENT, Committed, Compare, Conflict, Delete, KeyAt, Put, Snapshot, Write
 from plait.store.memory import MemoryStore
@@ -164,8 +165,10 @@ class Rehearsal:
         if key in self._desired.statements:
             return self._desired.statements[key].error(error)
         if key in self._desired.objects:
-            return Invalid(f"{key} is not in the files, and can't stay as it is: {error}")
-        problem, thing = f"{key} can't be deleted: {error}", self._present[key]
+            return Invalid(
+                Message.quoting(error, after=f"{key} is not in the files, and can't stay as it is: ")
+            )
+        problem, thing = Message.quoting(error, after=f"{key} can't be deleted: "), self._present[key]
         owner = self._desired.statements.get(ObjectKey(thing.part_of, thing.owner))
         return (
             Invalid(problem) if owner is None else owner.given.get(thing.section, owner.place).error(problem)

@@ -15,7 +15,7 @@ def ambiguities(read: Sequence[Statement | BlankKey]) -> list[str]:
 
 def _open_rules(statements: Sequence[Statement]) -> Iterator[str]:
     """A dash too many cuts a rule in two, and the half with the name allows everything."""
-    problem = "every protocol for everybody: write 'protocol: any' if that is meant"
+    problem, remedy = "every protocol for everybody", "write 'protocol: any' if that is meant"
     for statement, following in zip_longest(statements, (each.object for each in statements[1:])):
         rule, given = statement.object, statement.given.keys()
         if not isinstance(rule, RuleObject) or rule.protocol is not None or not rule.allows_all:
@@ -24,12 +24,12 @@ def _open_rules(statements: Sequence[Statement]) -> Iterator[str]:
         looks_cut = rule.name is not None and isinstance(following, RuleObject) and following.name is None
         if looks_cut and given == {"name"}:
             raise statement.place.error(
-                f"this rule would allow {problem}, "
-                "or remove the dash that separates it from the rest of the rule"
+                f"this rule would allow {problem}",
+                f"{remedy}, or remove the dash that separates it from the rest of the rule",
             )
         # As in `plait rule add`, a direction or an action makes a rule for all packets deliberate.
         if looks_cut or given.isdisjoint(("direction", "action")):
-            yield f"{statement.place}: this rule allows {problem}"
+            yield f"{statement.place}: this rule allows {problem}: {remedy}"
 
 
 def _ranges_with_colons(statements: Sequence[Statement]) -> Iterator[str]:

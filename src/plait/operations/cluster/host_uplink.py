@@ -14,8 +14,7 @@ from plait.model.entities import Network
 from plait.model.external import ReservedPorts
 from plait.model.host_uplink import ABILITY
 from plait.model.view.routed_subnets import is_routed_by
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, Operations, names_of
+from plait.operations.operation import Context, Operations, UsageError, names_of
 from plait.operations.results import Result, detailed
 
 

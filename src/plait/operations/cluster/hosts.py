@@ -13,9 +13,8 @@ from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
 from plait.model.host_uplink import is_private
-from plait.operations.errors import BadParameter, UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
-from plait.operations.operation import Context, Operations, names_of, timeout_option
+from plait.operations.operation import BadParameter, Context, Operations, UsageError, names_of, timeout_option
 from plait.operations.results import Columns, Result, detailed, named, tabulated
 from plait.retry import Retry
 from plait.store import keys

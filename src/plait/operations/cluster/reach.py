@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 import click
 
-from plait.operations.errors import CommandError
 from plait.operations.lists import Listing, ListOf, list_options
-from plait.operations.operation import Context, Operations, agent_socket, timeout_option
+from plait.operations.operation import CommandError, Context, Operations, agent_socket, timeout_option
 from plait.operations.results import Columns, Result, tabulated
 from plait.retry import Retry
 

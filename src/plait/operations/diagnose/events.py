@@ -12,8 +12,7 @@ import msgspec
 
 from plait.diagnose.live.model import KINDS, Event, LiveCluster, event_of, visible_events
 from plait.diagnose.live.summaries import HostSummary
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, operation
+from plait.operations.operation import Context, UsageError, operation
 from plait.operations.results import Result
 from plait.store import keys
 from plait.store.api import Snapshot

@@ -6,9 +6,15 @@ from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 import click
 
-from plait.operations.errors import CommandError, UsageError
 from plait.operations.lists import filter_option, sort_option
-from plait.operations.operation import Context, agent_socket, object_option, operation
+from plait.operations.operation import (
+    CommandError,
+    Context,
+    UsageError,
+    agent_socket,
+    object_option,
+    operation,
+)
 from plait.operations.results import Columns, Result, Table
 from plait.operations.selection import Selection
 

@@ -16,8 +16,7 @@ from plait.operations.diagnose.trace_text import (
     verdict_json,
     verdict_lines,
 )
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, agent_socket, names_of, operation
+from plait.operations.operation import Context, UsageError, agent_socket, names_of, operation
 from plait.operations.parameters import Written
 from plait.operations.results import Result
 

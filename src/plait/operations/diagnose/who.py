@@ -14,8 +14,7 @@ from plait.model.policy import Protocol
 from plait.model.spelling import KnownProtocol
 from plait.model.topology import span
 from plait.operations.diagnose.why import PROTOCOLS
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, names_of, operation
+from plait.operations.operation import Context, UsageError, names_of, operation
 from plait.operations.results import Block, Columns, Result, Row, Table
 
 INSIDE = Columns(

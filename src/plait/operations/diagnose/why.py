@@ -17,8 +17,7 @@ from plait.operations.diagnose.why_text import (
     served_json,
     served_lines,
 )
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, agent_socket, names_of, operation
+from plait.operations.operation import Context, UsageError, agent_socket, names_of, operation
 from plait.operations.parameters import ProtocolName
 from plait.operations.results import Headline, Result
 

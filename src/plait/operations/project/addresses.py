@@ -9,10 +9,9 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.model.policy import AddressGroup
 from plait.operations import batch
-from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, set_flags
-from plait.operations.operation import Context, Operations
+from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.results import Columns, Result, detailed, named
 from plait.store import keys
 

@@ -19,10 +19,9 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.external import FloatingAddress, Publication
 from plait.model.host_uplink import listen_addresses
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags
-from plait.operations.operation import Context, Operations, names_of, object_option, operation
+from plait.operations.operation import Context, Operations, UsageError, names_of, object_option, operation
 from plait.operations.results import Columns, Result, deleted, named, tabulated
 
 FLOATING_LIST = ListOf(

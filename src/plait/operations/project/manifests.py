@@ -23,8 +23,7 @@ from plait.manifest.text import reading, writing
 from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
 from plait.model.checks import Invalid
-from plait.operations.errors import BadParameter, UsageError
-from plait.operations.operation import Context, Decorated, operation, wait_options
+from plait.operations.operation import BadParameter, Context, Decorated, UsageError, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
 from plait.operations.yaml_text import to_yaml

@@ -9,10 +9,9 @@ from plait.intent import Intent
 from plait.intent.lookup import listing
 from plait.model.entities import Network
 from plait.model.segments import place_of
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations
+from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.results import Columns, Result, Row, Table, detailed, without
 
 LIST = ListOf(

@@ -18,12 +18,12 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.model.checks import Invalid
 from plait.model.entities import ATTACHED_DEVICE, Port, PortState
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import (
     Context,
     Operations,
+    UsageError,
     Work,
     agent_socket,
     object_option,

@@ -11,8 +11,7 @@ from plait.intent.networks.qos import Limited, QosChange, QosTarget
 from plait.model import spelling
 from plait.model.entities import Network, Port
 from plait.model.qos import Qos, TrafficDirection
-from plait.operations.errors import UsageError
-from plait.operations.operation import Context, Operations, agent_socket, names_of
+from plait.operations.operation import Context, Operations, UsageError, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Result, detailed
 

@@ -27,10 +27,9 @@ from plait.intent.routing.peerings import PeeringState
 from plait.model import checks, host_uplink, spelling
 from plait.model.external import V6Egress
 from plait.model.routers import Router
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, names_of, object_option
+from plait.operations.operation import Context, Operations, UsageError, names_of, object_option
 from plait.operations.parameters import OneOf
 from plait.operations.results import Block, Columns, Details, Result, Row, Table, without
 

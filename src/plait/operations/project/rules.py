@@ -17,11 +17,11 @@ from plait.intent.policy.rules import RuleSettings
 from plait.model import domains, spelling
 from plait.model.entities import Port
 from plait.model.policy import Action, Direction, Protocol, Rule
-from plait.operations.errors import UsageError
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
     Context,
     Operations,
+    UsageError,
     agent_socket,
     names_of,
     object_option,

@@ -27,10 +27,9 @@ from plait.model.checks import Invalid
 from plait.model.containers import by_container
 from plait.model.entities import Port
 from plait.model.services import Backend, Service
-from plait.operations.errors import UsageError
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
-from plait.operations.operation import Context, Operations, names_of
+from plait.operations.operation import Context, Operations, UsageError, names_of
 from plait.operations.results import Block, Columns, Details, Result, Table
 
 LIST = ListOf(
