@@ -55,6 +55,7 @@ from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
 from plait.model.view.records import Key
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
 from plait.reach.api import Interest
+from plait.reach.evpn.vteps import FOREIGN_HOST
 from plait.reach.opening import Plane
 from plait.store.api import Store
 from plait.store.open import open_store
@@ -289,6 +290,8 @@ class Driver:
 
     def _report_incompatible_hosts(self, names: Set[str]) -> None:
         """Report the hosts whose encryption is incompatible with this host's."""
+        # A rack has no such option: `ReachPlanes` reports it.
+        names = {each for each in names if not each.startswith(FOREIGN_HOST)}
         problem = Message(
             f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
             f"host's {str(self.config.encryption)!r}",

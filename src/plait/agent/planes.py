@@ -11,8 +11,10 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.engine import Engine
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.part import Part
+from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network, Port
+from plait.model.mesh import Encryption
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
@@ -73,6 +75,8 @@ class ReachPlanes(Part):
         )
         self.opened = open_reach(config.reach, options)
         self._view = engine.view
+        if Plane.EVPN in config.reach and config.encryption is not Encryption.OFF:
+            engine.faults.set("evpn", fault_kinds.EVPN_ENCRYPTED())
 
     async def run(self) -> None:
         await self.opened.plane.run()

@@ -56,6 +56,7 @@ class Punt(IntEnum):
     DIRECT_NUMBER = 62
     DIRECT_MESSAGE = 63
     DIRECT_CLOSING = 64
+    DIRECT_ECHO = 65
 
 
 def packets_per_s(id: int, rate: int, *, burst: int = 0) -> Meter:
@@ -80,6 +81,7 @@ _PACKETS_PER_S = {
     Punt.DIRECT_NUMBER: 2000,
     Punt.DIRECT_MESSAGE: 2000,
     Punt.DIRECT_CLOSING: 2000,
+    Punt.DIRECT_ECHO: 2000,
 }
 """Enough for a host whose endpoints all start at once. The other reasons concern people and errors."""
 

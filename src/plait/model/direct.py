@@ -6,6 +6,9 @@ import msgspec
 
 MESSAGE_PORT = 7950
 """The UDP port at which hosts agree on the numbers of connections; next to those of tunnels."""
+ECHO_PORT = MESSAGE_PORT + 1
+"""The source port of a probe between two ranges, to which the far switch returns it."""
+RETURNS_DIRECT_ECHOES = "returns direct echoes"
 CONNECTION_NUMBERS = range(49152, 65536)
 """The dynamic ports (RFC 6335, section 6)."""
 

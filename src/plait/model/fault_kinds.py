@@ -194,6 +194,11 @@ NO_REMOTE_NAMES = FaultKind(
     subject="{container}",
     layout=WITHOUT_REMEDY,
 )
+EVPN_ENCRYPTED = _warning(
+    "evpn-encrypted",
+    "it encrypts, so it can't reach racks and routers by EVPN",
+    "remove evpn from option reach, or use a cluster without encryption",
+)
 
 # -- the path between two hosts
 
@@ -208,6 +213,11 @@ TUNNELS_SILENT = FaultKind(
 )
 TUNNELS_TOO_SMALL = FaultKind(
     "path-mtu", "{transport} tunnels lose packets of {size} bytes", "run 'plait doctor mtu'", check="mtu"
+)
+DIRECT_SILENT = FaultKind(
+    "direct-silent",
+    "the direct transport carries no IPv{version} packets, so they take the tunnel",
+    "let the link accept a second MAC from each host, and all packets between their direct_ranges",
 )
 GOSSIP_BLOCKED = FaultKind(
     "gossip-blocked",

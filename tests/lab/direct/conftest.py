@@ -13,6 +13,7 @@ from plait.flows.pipeline import Table
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.direct import ECHO_PORT, MESSAGE_PORT
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
 
 
@@ -37,7 +38,10 @@ def watching(lab: Lab, host: str) -> Iterator[Seen]:
     vteps = {each.address for each in lab.hosts.values()}
     packets = (each for each in map(ip_payload, frames(seen.pcap)) if each is not None)
     seen.ends = {
-        (a, b) for protocol, a, b, _ in packets if protocol in (PROTO_TCP, PROTO_UDP) and a not in vteps
+        (a, b)
+        for protocol, a, b, payload in packets
+        if protocol in (PROTO_TCP, PROTO_UDP) and a not in vteps
+        if {int.from_bytes(payload[:2]), int.from_bytes(payload[2:4])} != {ECHO_PORT, MESSAGE_PORT}
     }
 
 

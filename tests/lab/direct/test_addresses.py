@@ -25,6 +25,7 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import TransportChoice
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
+from plait.net.namespaces import run
 
 DIRECT = TransportChoice.DIRECT
 LINKS = {"h1": 0, "h2": 0, "h3": 1}
@@ -186,6 +187,42 @@ def test_hosts_whose_ranges_overlap_say_so_and_use_tunnels(lab: Lab, routed: Rou
         assert seen.tunnelled
     finally:
         restart(lab, "h2")
+
+
+@pytest.mark.slow
+def test_hosts_report_a_blocked_path_and_use_the_tunnel_until_it_opens(lab: Lab, routed: Routed) -> None:
+    network = routed.network(1, transport=DIRECT)
+    client, near, far = (routed.endpoint(network, host) for host in LINKS)
+    wait_direct(client, near, far)
+
+    def firewall(change: str) -> None:
+        rule = ("iptables", "-w", change, "FORWARD", "-s", "172.17.0.0/24", "-j", "DROP")
+        netns.inside(lab.settings.fabric, lambda: run(*rule))
+
+    def is_reported() -> bool:
+        return "the direct transport carries no IPv4 packets" in plait(lab, "status")[1]
+
+    def is_direct(one: str, other: str) -> bool:
+        wanted = f"table={Table.DIRECT},ip,tun_dst={lab.host(other).address}"
+        return "actions" in lab.host(one).switch.ofctl("dump-flows", "br-int", wanted)
+
+    firewall("-I")
+    try:
+        wait_until(is_reported, "the status names the path", every_s=0.5)
+        wait_until(lambda: not is_direct("h1", "h3") and not is_direct("h3", "h1"), "both take the tunnel")
+        wait_reaches(client, far.v4)
+        watch = FlowWatch.start(lab.host("h1"))
+        restart(lab, "h1")
+        with watching(lab, "h1") as seen:
+            wait_reaches(client, far.v6, near.v4, near.v6)
+        assert (watch.stop(), seen.tunnelled) == ([], [])
+    finally:
+        firewall("-D")
+
+    wait_until(lambda: not is_reported() and not lab.differences(), "the path is used again", every_s=0.5)
+    with watching(lab, "h1") as seen:
+        wait_reaches(client, far.v4)
+    assert seen.tunnelled == []
 
 
 @pytest.mark.slow

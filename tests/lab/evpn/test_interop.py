@@ -176,6 +176,7 @@ def test_people_see_neighbours_and_routes(fabric: Fabric) -> None:
 
     (reflector,) = ask("neighbors")
     assert (reflector["neighbor"], reflector["state"]) == (fabric.lab.host("h4").address, "established")
+    assert reflector["advertised"] >= 1 + len(web.addresses)
     assert rack in {row["vtep"] for row in ask("routes")}, "that it takes part in the network"
     known = {(row["mac"], row["address"]): row for row in ask("routes", "--network", "blue")}
     assert {address for mac, address in known if mac == web.mac} == {None, *web.addresses}

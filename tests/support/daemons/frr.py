@@ -13,7 +13,7 @@ from tests.support.daemons.gobgp import ASN
 
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
-from plait.lab.host import UNDERLAY_BRIDGE, LabHost
+from plait.lab.host import LabHost
 from plait.lab.processes import spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
@@ -115,7 +115,7 @@ class Rack:
             f" bgp router-id {self.host.address}",
             " no bgp default ipv4-unicast",
             *(f"{peer} remote-as {ASN}" for peer in peers),
-            *(f"{peer} update-source {UNDERLAY_BRIDGE}" for peer in peers),
+            *(f"{peer} update-source {self.host.address}" for peer in peers),
             *(f"{peer} timers 3 9" for peer in peers),
             *(f"{peer} timers connect 1" for peer in peers),
             " address-family l2vpn evpn",

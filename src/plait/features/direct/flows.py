@@ -33,14 +33,14 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, set_address, tunnel_to
+from plait.flows.actions import LARGEST_MTU_BYTES, SWAP_MACS, answer_with, check_mtu, set_address, tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, Fields, request_for, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
-from plait.model.direct import CONNECTION_NUMBERS, MESSAGE_PORT, DirectConnection
+from plait.model.direct import CONNECTION_NUMBERS, ECHO_PORT, MESSAGE_PORT, DirectConnection
 from plait.model.entities import Network
 from plait.model.segments import DirectLink, DirectRange
 from plait.model.view.direct import direct_address
@@ -55,7 +55,16 @@ from plait.wire.internet import (
     TCP_FIN,
     TCP_RST,
 )
-from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions, move, output, set_field
+from plait.wire.openflow.actions import (
+    IN_PORT,
+    WHOLE_PACKET,
+    apply,
+    goto,
+    instructions,
+    move,
+    output,
+    set_field,
+)
 from plait.wire.openflow.oxm import Value, match
 
 _ON_LINK_TTLS = (1, 255)
@@ -123,13 +132,27 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to another host, for each family of which both have a range."""
-    for own, theirs, to_host, leave in _paths_to(lens, id):
-        if not own.numbers_connections(theirs):
+    direct = lens.direct_here()
+    for own, theirs, to_host, leave in paths_to(lens, id):
+        if own.numbers_connections(theirs):
+            continue
+        yield from _echoes(id, own, theirs)
+        if direct is not None and (id, own.version) not in direct.silent:
             ends = _numbered("src", own, SENDER_NUMBER.field), _numbered("dst", theirs, RECEIVER_NUMBER.field)
             yield flow(Table.DIRECT, 100, match(**to_host), apply(*ends, leave))
 
 
-def _paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, Fields, bytes]]:
+def _echoes(host: str, own: DirectRange, theirs: DirectRange) -> Iterator[Flow]:
+    """Return another host's probes, and hand this host's own to the agent (`probes.py`)."""
+    probe = match(**_between("udp", (theirs.own, ECHO_PORT), (own.own, MESSAGE_PORT)))
+    turned = _written("udp", (own.own, MESSAGE_PORT), (theirs.own, ECHO_PORT))
+    yield flow(Table.DIRECT_FROM, 110, probe, apply(turned, SWAP_MACS, output(IN_PORT)))
+    echo = match(**_between("udp", (theirs.own, MESSAGE_PORT), (own.own, ECHO_PORT)))
+    punted = punt(Punt.DIRECT_ECHO, WHOLE_PACKET, note=host.encode())
+    yield flow(Table.DIRECT_FROM, 110, echo, apply(NETWORK.set(UNDERLAY), punted))
+
+
+def paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, Fields, bytes]]:
     """Yield for each family: both ranges, the match of packets to another host, and their output actions."""
     here = here_of(lens)
     if here is None or host == lens.here_is():
@@ -273,7 +296,7 @@ class _End(NamedTuple):
 
 def numbered_host(lens: Lens, id: str) -> Iterator[Flow]:
     """The packets to and from another host that the agent gets. Those of strangers never reach it."""
-    for own, theirs, to_host, _ in _paths_to(lens, id):
+    for own, theirs, to_host, _ in paths_to(lens, id):
         if not own.numbers_connections(theirs):
             continue
         unnumbered = punt(Punt.DIRECT_OPENING, WHOLE_PACKET)

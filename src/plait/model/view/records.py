@@ -283,10 +283,14 @@ class WithheldAddress(msgspec.Struct, frozen=True, gc=False):
 
 
 class DirectHere(msgspec.Struct, frozen=True):
-    """This host's link for the transport `direct`, and (address, MAC) of the gateways that answered there."""
+    """This host's link for the transport `direct`, and (address, MAC) of the gateways that answered there.
+
+    `silent`: (host, IP version) of the ranges that answer no probes, and so get their packets by the tunnel.
+    """
 
     link: DirectLink
     gateway_macs: tuple[tuple[str, str], ...] = ()
+    silent: tuple[tuple[str, int], ...] = ()
 
     def next_mac(self, far: DirectLink, version: int) -> str | None:
         """Return the MAC of the next hop towards another host's range."""

@@ -122,9 +122,12 @@ class Gobgp:
                     portions += [portion[:middle], portion[middle:]]
         return refused
 
-    async def neighbours(self, address: str = "") -> list[pb.Peer]:
-        """Return the daemon's configured neighbours, or only the one with `address`."""
-        request = pb.ListPeerRequest(address=address)
+    async def neighbours(self, address: str = "", *, counts_advertised: bool = False) -> list[pb.Peer]:
+        """Return the daemon's configured neighbours, or only the one with `address`.
+
+        With `counts_advertised`, the daemon walks its whole table for each neighbour.
+        """
+        request = pb.ListPeerRequest(address=address, enable_advertised=counts_advertised)
         call = self._stream("ListPeer", pb.ListPeerResponse)(request, timeout=_TIMEOUT_S)
         try:
             return [reply.peer async for reply in call]

@@ -115,7 +115,7 @@ class EvpnReach:
             if self._gobgp is None:
                 raise ReachUnavailable(f"GoBGP at {self._address} can't be reached")
             try:
-                peers = await self._gobgp.neighbours()
+                peers = await self._gobgp.neighbours(counts_advertised=True)
             except GobgpError as error:
                 raise ReachUnavailable(str(error)) from None
         return [*report.neighbours(peers, self._stale_routes.refused())]

@@ -12,7 +12,7 @@ from plait.reach.evpn.routes import MacRoute, Route
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store.follow import Available, Unavailable
 
-_FOREIGN = "vtep-"
+FOREIGN_HOST = "vtep-"
 
 
 class Vteps:
@@ -48,7 +48,7 @@ class Vteps:
         """Process an event of a lease. Return True if a VTEP has another name from now on."""
         is_renamed = False
         match event:
-            case HostUp(record) if record.name.startswith(_FOREIGN):
+            case HostUp(record) if record.name.startswith(FOREIGN_HOST):
                 # The host is known from before a restart: keep it until BGP's routes are complete.
                 if not self._is_routed_known:
                     self._routed |= {record.vtep}
@@ -101,7 +101,7 @@ class Vteps:
         if owner is not None:
             return owner
         # The MTU of its underlay is not known, so only our own hosts limit the size.
-        name = _FOREIGN + vtep.replace(":", "-")
+        name = FOREIGN_HOST + vtep.replace(":", "-")
         return LiveHost(name=name, vtep=vtep, underlay_mtu_bytes=MAX_MTU_BYTES)
 
     def _notify(self) -> None:
