@@ -117,6 +117,19 @@ def test_a_backend_that_drains_keeps_its_connections_and_gets_no_others(
 
 
 @both
+@everywhere
+@pytest.mark.parametrize("is_draining", [False, True])
+def test_a_connection_stays_with_a_backend_that_gets_another_slot(version, entry, endpoint, is_draining):
+    """Slots of backends that the store lacks are provisional."""
+    hosts = hosts_with(backend(endpoint, 0))
+    asking = from_outside(EXIT_MAC[entry], tcp(of(version, CLIENT), 5000, of(version, EXITS[entry]), 8088))
+    arrived(hosts.sent(entry, UPLINK, asking)[1], endpoint)
+    after = hosts_with(backend(other_than(endpoint), 0), backend(endpoint, 1, is_draining=is_draining))
+    after.trackers = hosts.trackers
+    arrived(after.sent(entry, UPLINK, asking)[1], endpoint)
+
+
+@both
 def test_a_connection_gets_another_backend_when_the_highest_slot_is_gone(version: int) -> None:
     hosts, after = hosts_with(backend(B, 1)), hosts_with(backend(A, 0))
     asking = from_outside(EXIT_MAC["h1"], tcp(of(version, CLIENT), 5000, of(version, EXITS["h1"]), 8088))

@@ -34,7 +34,8 @@ could not separate them.
 
 Between hosts the source MAC identifies the service's port and the backend.
 
-A connection is marked with its slot, because hashing alone would move connections whenever slots change.
+A connection is labelled with its backend, whose slots may change until the store has it. It is also marked
+with a slot, because earlier versions write and read only that.
 Answers pass the same zone, because a tracker that sees only one side gives up after 64 KiB or 30 s.
 """
 
@@ -356,14 +357,18 @@ def _chosen(
     for backend, target, receiver in receivers:
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
         remembered = set_field("ct_mark", BALANCED | backend.slots[0], BALANCED | 0xFFFF)
+        remembered += set_field("ct_label", label := mark_of(backend.key))
         ways[target] = receiver.path(lens, ct(remembered, commit=True, zone=zone)) if receiver else None
         keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
+        kept = receiver.path(lens) if receiver and keeps_connections else None
+        if kept is not None:
+            yield flow(Table.ENTER_SLOT, 300, match(**of_port, ct_label=label), kept)
         for slot in backend.slots:
             of_slot = {**of_port, **LINK.is_(slot)}
             if target in by_slot and (way := ways[target]) is not None:
                 yield flow(Table.ENTER_SLOT, 100, match(**of_slot), way)
-            elif keeps_connections and receiver and (way := receiver.path(lens)) is not None:
-                yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN), way)
+            elif kept is not None:
+                yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN, ct_label=0), kept)
     # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
     if by_slot:
         others = second_choice(published.service, published.port, by_slot)

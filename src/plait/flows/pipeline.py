@@ -460,7 +460,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.ENTER_SLOT,
         "to which backend of a published service, or to which next hop? To the one in the connection's slot",
-        f"ct_mark reg0 reg9 reg10 reg11 eth_dst ip_frag {_ADDRESSES} {_IP_FIELDS}",
+        f"ct_mark ct_label reg0 reg9 reg10 reg11 eth_dst ip_frag {_ADDRESSES} {_IP_FIELDS}",
         (
             *(Table.LEAVE, Table.ENTER_OTHER_SLOT, Table.NEIGHBOUR),
             *(Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT),
