@@ -1,6 +1,8 @@
 """The ports that a host holds for published ports, with the real process that holds them."""
 
+import os
 import socket
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -48,6 +50,23 @@ def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(fold
     assert (ports.held, ports.refused) == ([port], {})
     with pytest.raises(OSError, match="in use"):
         socket.create_server(port.listener[1:])
+
+
+def test_the_first_port_is_held_before_the_process_has_started(folder, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = at(free.getsockname()[1])
+    os.mkfifo(gate := folder / "gate")
+    (python := folder / "python").write_text(f'#!/bin/sh\ncat {gate}; exec {sys.executable} "$@"\n')
+    python.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(python))
+    try:
+        (ports := agent(folder)).hold([port], 1)
+        assert ports.held == [port]
+        client = socket.create_connection(port.listener[1:], timeout=60)
+    finally:
+        gate.write_text("")
+    with client:
+        assert client.recv(1) == b""  # The relay has accepted it, and its target refuses.
 
 
 def test_a_port_that_the_engine_binds_counts_as_held_and_stays_free(folder: Path) -> None:

@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
@@ -25,6 +25,7 @@ from plait.own_modules import environment
 FREE_FOR_S = 60.0
 PID_FILE = "host-ports.pid"
 _CONTESTED = "host-ports.contested"
+_MOST_INHERITED = 32
 _ANSWERS_WITHIN_S = 60.0
 
 Refusal = tuple[str, str]
@@ -128,7 +129,8 @@ class HeldPorts:
             except (FileNotFoundError, ConnectionRefusedError):
                 if not ports:
                     return []
-                self._start()
+                if self._start(ports):
+                    return [0] * len(ports)
                 connection.connect(str(self._control))
             connection.sendall(json.dumps(ports).encode() + b"\n")
             with connection.makefile("rb") as answer:
@@ -138,21 +140,27 @@ class HeldPorts:
         errors: list[int] = json.loads(line)
         return errors
 
-    def _start(self) -> None:
+    def _start(self, ports: Sequence[relay.Port]) -> bool:
+        """Start the process. Return whether it has inherited all ports, so that nobody waits for it."""
         self._control.unlink(missing_ok=True)
-        with socket.socket(socket.AF_UNIX) as control:
+        with socket.socket(socket.AF_UNIX) as control, ExitStack() as stack:
+            inherited: dict[int, relay.Port] = {}
+            with suppress(OSError):
+                for port in ports[:_MOST_INHERITED]:
+                    inherited[stack.enter_context(sockets.bound(*port[:3])).fileno()] = port
             control.bind(str(self._control))
             self._control.chmod(0o600)
             control.listen()
             self._child = subprocess.Popen(
-                [sys.executable, "-m", relay.__name__, str(control.fileno())],
-                pass_fds=[control.fileno()],
+                [sys.executable, "-m", relay.__name__, str(control.fileno()), json.dumps(inherited)],
+                pass_fds=[control.fileno(), *inherited],
                 stdin=subprocess.DEVNULL,
                 start_new_session=True,
                 env=environment(),
             )
         id = ProcessId.of_child(self._child.pid)
         (self._state_dir / PID_FILE).write_text(f"{id.pid} {id.start}")
+        return len(inherited) == len(ports)
 
     def _read_contested(self) -> list[str]:
         try:

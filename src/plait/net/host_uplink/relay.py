@@ -1,11 +1,12 @@
-"""The process that holds a host's published ports: `python -m plait.net.host_uplink.relay DESCRIPTOR`.
+"""The process that holds published ports: `python -m plait.net.host_uplink.relay DESCRIPTOR [PORTS]`.
 
 A held port can't be taken by another program, whose clients DNAT would divert. The process also relays the
 clients that NAT can't serve: those of ::1, and those of an IP version that the endpoint lacks.
 
 It outlives the agent, so that a restart frees no port and cuts no connection, and it ends when it has no
 port. The descriptor is a listening unix socket. A request there is one line of JSON with all ports, each a
-`Port`. The answer is one line, with an error number for each; 0: the port is held.
+`Port`. The answer is one line, with an error number for each; 0: the port is held. PORTS is a JSON
+object with the ports whose sockets the process inherits, by descriptor.
 """
 
 import asyncio
@@ -51,9 +52,10 @@ class Port(NamedTuple):
 class _Held:
     """A port with its socket and its clients. `port` may change while the socket stays."""
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: Port, inherited: socket.socket | None = None) -> None:
         self.port = port
-        self._socket = bound(*port[:3])
+        self._socket = inherited or bound(*port[:3])
+        self._socket.setblocking(False)
         self._clients: set[asyncio.Task[None]] = set()
         self._task = asyncio.create_task(self._accept() if port.protocol == "tcp" else self._receive())
 
@@ -185,11 +187,13 @@ async def _hold(held: dict[tuple[Any, ...], _Held], ports: list[Port]) -> list[i
     return errors
 
 
-async def serve(control: socket.socket) -> None:
+async def serve(control: socket.socket, inherited: str = "{}") -> None:
     """Answer requests, one connection each, until no port is held."""
     held: dict[tuple[Any, ...], _Held] = {}
+    for descriptor, fields in json.loads(inherited).items():
+        held[tuple(fields[:3])] = _Held(Port(*fields), socket.socket(fileno=int(descriptor)))
     control.setblocking(False)
-    timeout_s: float | None = _FIRST_REQUEST_WITHIN_S
+    timeout_s = None if held else _FIRST_REQUEST_WITHIN_S
     while held or timeout_s is not None:
         async with asyncio.timeout(timeout_s):
             agent, _ = await asyncio.get_running_loop().sock_accept(control)
@@ -209,4 +213,4 @@ if __name__ == "__main__":
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with suppress(TimeoutError):
-        asyncio.run(serve(socket.socket(fileno=int(sys.argv[1]))))
+        asyncio.run(serve(socket.socket(fileno=int(sys.argv[1])), *sys.argv[2:]))
