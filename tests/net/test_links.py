@@ -2,12 +2,14 @@
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 from tests.net.conftest import run
 
 from plait.features.fastpath.bpf.veth import FastPathLink, make_links
 from plait.net import links
+from plait.net.host_uplink import link as uplink
 from plait.net.isolation import is_sealed
 from plait.net.namespaces import inside
 from plait.net.netlink_messages import request_change
@@ -45,6 +47,25 @@ def test_an_endpoint_sends_whole_frames_and_gathers_what_it_gets(moves: bool) ->
     settings = "gro_flush_timeout", "napi_defer_hard_irqs"
     files = [f"/sys/class/net/{interface}/{setting}" for setting in settings]
     assert run("ip", "netns", "exec", CONTAINER, "cat", *files).split() == [str(FLUSH_AFTER_NS), "1"]
+
+
+def test_the_host_uplink_ignores_the_notices_of_a_container_s_link_and_no_others():
+    def matters(*command):
+        with inside(HOST, uplink.subscribe) as changes:
+            run("ip", "netns", "exec", HOST, *command)
+            notices = []
+            with suppress(BlockingIOError):
+                while True:
+                    notices.append(changes.recv(1 << 16))
+        assert notices
+        return inside(HOST, lambda: any(map(uplink.matters, notices)))
+
+    assert matters("ip", "link", "add", uplink.DEVICE, "type", "veth", "peer", uplink.TO_SWITCH)
+    assert not matters("ip", "link", "add", "p1a2b-123456789", "type", "veth", "peer", "c1a2b-123456789")
+    assert not matters("ip", "link", "delete", "p1a2b-123456789")
+    assert matters("ip", "address", "add", "192.0.2.1/24", "dev", uplink.DEVICE)
+    for device in (uplink.DEVICE, "all"):
+        assert matters("sysctl", f"net.ipv6.conf.{device}.forwarding=1")
 
 
 def test_a_link_to_the_kernel_s_datapath_keeps_its_offloads() -> None:

@@ -296,10 +296,9 @@ def aliases(prefix: str) -> dict[str, str]:
     """Return the devices whose names begin with `prefix`, and their aliases (empty: none). Raises OSError."""
     found = {}
     for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, _LINK.pack(0, 0, 0, 0, 0)):
-        if kind == _RTM_NEWLINK:
+        if kind == _RTM_NEWLINK and (name := name_in(body)).startswith(prefix):
             fields = dict(attributes(body[_LINK.size :]))
-            if (name := _name(fields)).startswith(prefix):
-                found[name] = fields.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
+            found[name] = fields.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
     return found
 
 
@@ -377,6 +376,11 @@ def changed(changes: socket.socket) -> dict[str, LinkState | None]:
     return {name: _state(body)[1] if kind == _RTM_NEWLINK else None for name, (kind, body) in last.items()}
 
 
+def changed_names(changes: socket.socket) -> set[str]:
+    """As `changed`, without the cost of reading their states."""
+    return {name for name, _, _ in _notices(changes)}
+
+
 def _notices(changes: socket.socket) -> Iterator[tuple[str, int, bytes]]:
     """Yield the device, type and body of each waiting notice."""
     with suppress(BlockingIOError):
@@ -384,8 +388,13 @@ def _notices(changes: socket.socket) -> Iterator[tuple[str, int, bytes]]:
             for kind, body in messages(changes.recv(256 * 1024)):
                 # The kernel reports a device that leaves a bridge, too, in another address family.
                 if _LINK.unpack_from(body)[0] == socket.AF_UNSPEC:
-                    named = (each for each in attributes(body[_LINK.size :]) if each[0] == _IFLA_IFNAME)
-                    yield _name(dict(islice(named, 1))), kind, body
+                    yield name_in(body), kind, body
+
+
+def name_in(message: bytes) -> str:
+    """Return the device of a message about a link."""
+    named = (field for field in attributes(message[_LINK.size :]) if field[0] == _IFLA_IFNAME)
+    return _name(dict(islice(named, 1)))
 
 
 def set_up(

@@ -341,6 +341,10 @@ class HostUplink(DevicePart):
         """Note another program's change of links or rules."""
         try:
             notice = changes.recv(1 << 16)
+            while part == "link" and not link.matters(notice):
+                notice = changes.recv(1 << 16)
+        except BlockingIOError:
+            return
         except OSError:  # ENOBUFS: notices were lost.
             notice = b""
         if part == "link" or not notice:

@@ -45,7 +45,7 @@ AGAIN_S = 30.0
 MAX_CONFLICTS = 10
 """Addresses that are exchanged in `AGAIN_S`, because a proxy may answer for all (RFC 5227, section 2.1.1)."""
 
-_RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"uplinks", "exit", "gateways to", "publications"})
+_RELEVANT_KINDS: frozenset[KeyKind] = frozenset({"uplinks", "exit", "gateways to"})
 _OF_NETWORKS: frozenset[KeyKind] = frozenset({"network", "subnets"})
 
 
@@ -63,6 +63,7 @@ class SnatAddresses(Part):
         self._store = store
         self._physicals = frozenset(physicals)
         self._problems: list[str] = []
+        self._claimed: list[tuple[str, tuple[int, ...]]] = []
         self._conflicts: list[WithheldAddress] = []
         self._foreign: dict[WithheldAddress, float] = {}
         """Recent conflicts of this host's SNAT addresses, and when each was found."""
@@ -91,6 +92,11 @@ class SnatAddresses(Part):
     def _on_dirty(self, dirty: set[Key]) -> None:
         if any(key.kind == "withheld" for key in dirty) and self._conflicts != _conflicts(self._engine.view):
             self._wake.set()
+        if (
+            any(key.kind == "publications" for key in dirty)
+            and list(self._wanted_networks()) != self._claimed
+        ):
+            self._wake.set()
         network = self._engine.view.get
         for key in dirty:
             if key.kind in _RELEVANT_KINDS or (
@@ -107,7 +113,8 @@ class SnatAddresses(Part):
         problems: list[str] = []
         self._conflicts = _conflicts(self._engine.view)
         await self._release_claims(host, problems)
-        for network, versions in self._wanted_networks():
+        self._claimed = list(self._wanted_networks())
+        for network, versions in self._claimed:
             try:
                 foreign = self._foreign_addresses(network)
                 claimed = await claim_exit(self._store, host, network, versions=versions, foreign=foreign)

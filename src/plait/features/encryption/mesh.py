@@ -381,7 +381,7 @@ class Mesh(UnderlayPart):
 
     def _look(self, changes: socket.socket) -> None:
         try:
-            changed = links.changed(changes).keys()
+            changed = links.changed_names(changes)
         except OSError:  # There were too many.
             self._routes_read_at = -inf
             self._wake.set()

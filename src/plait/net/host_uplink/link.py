@@ -8,7 +8,9 @@ userspace datapath packets. No process is started while the link is up.
 """
 
 import json
+import re
 import socket
+import sys
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -19,7 +21,7 @@ from plait.model.topology import span
 from plait.model.view.records import RoutedSubnet
 from plait.net import links, routing
 from plait.net.namespaces import batch, output
-from plait.net.netlink_messages import join
+from plait.net.netlink_messages import attributes, join, messages
 from plait.net.offloads import checksum_offload_off
 from plait.net.routing import Address, DeviceRoute
 
@@ -41,6 +43,10 @@ _SUBNET_METRIC = 20_000
 _MOST_ADDRESSES = 4
 _LINKS_AND_ADDRESSES = 1, 5, 7, 9, 11, 24, 25
 """RTNLGRP_LINK, and IFADDR, ROUTE and NETCONF of both IP versions."""
+_OF_LINK, _OF_SETTINGS, _INDEX = (16, 17), (80, 81), 1
+"""RTM_NEWLINK and DELLINK; RTM_NEWNETCONF and DELNETCONF; NETCONFA_IFINDEX, which is negative for all."""
+_OF_CONTAINER = re.compile(r"[a-z][0-9a-f]{4}-[0-9a-f]{9}")
+"""Either end of an attachment's link."""
 
 
 def versions() -> tuple[int, ...]:
@@ -153,6 +159,21 @@ def own_addresses() -> set[str]:
 def subscribe() -> socket.socket:
     """Return a socket that gets a notice when a link, an address, a route or forwarding changes."""
     return join(socket.NETLINK_ROUTE, *_LINKS_AND_ADDRESSES)
+
+
+def matters(notice: bytes) -> bool:
+    """Return whether a notice of `subscribe` is about more than a container's own link. Raises OSError."""
+    for kind, body in messages(notice):
+        if kind in _OF_LINK:
+            if not _OF_CONTAINER.fullmatch(links.name_in(body)):
+                return True
+        elif kind in _OF_SETTINGS:
+            index = int.from_bytes(dict(attributes(body[4:])).get(_INDEX, b""), sys.byteorder, signed=True)
+            if index <= 0 or index == socket.if_nametoindex(DEVICE):
+                return True
+        else:
+            return True
+    return False
 
 
 def ip(*arguments: str) -> list[dict[str, Any]]:
