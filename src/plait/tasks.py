@@ -1,17 +1,18 @@
 """Ways to wait that asyncio lacks: for an event with a timeout, for tasks that end together, for notices."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from socket import socket
 from time import monotonic
-from typing import Any, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 
 class Closable(Protocol):
     async def close(self) -> None: ...
 
 
+T = TypeVar("T")
 C = TypeVar("C", bound=Closable)
 
 
@@ -22,6 +23,10 @@ async def closed_after(opened: C) -> AsyncIterator[C]:
         yield opened
     finally:
         await opened.close()
+
+
+async def at_once() -> None:
+    """Wait for nothing."""
 
 
 async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
@@ -64,3 +69,25 @@ def notices(readers: Mapping[Callable[[], socket], Callable[[socket], None]]) ->
                 loop.add_reader(changes, read, changes)
                 stack.callback(loop.remove_reader, changes)
         yield
+
+
+class SharedWork(Generic[T]):
+    """Work shared by all callers that request it before it begins. Later callers wait for the next run."""
+
+    def __init__(self, work: Callable[[], Awaitable[T]]) -> None:
+        self._work = work
+        self._turn = asyncio.Lock()
+        self._next: asyncio.Task[T] | None = None
+
+    async def after_now(self) -> T:
+        """Return the result of a turn that begins from now on. Raises what the work raises."""
+        if self._next is None:
+            self._next = asyncio.create_task(self._begin())
+            # Retrieve the exception here: a cancelled caller would leave it unread, and asyncio would log it.
+            self._next.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return await asyncio.shield(self._next)
+
+    async def _begin(self) -> T:
+        async with self._turn:
+            self._next = None
+            return await self._work()

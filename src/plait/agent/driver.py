@@ -228,6 +228,7 @@ class Driver:
             announces_backends=self.own.has_gossip,
         )
         self.own.writer.on_written = self.reporting.repeat
+        self.reporting.statuses.turn = self.own.has_written.wait
         self.parts.add(
             BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             HostFailures(engine, store),

@@ -15,6 +15,7 @@ import structlog
 from plait.model.entities import Endpoint
 from plait.reach.api import Interest, Place, Reach, ReachEvent, ReachUnavailable, require_own, unlike
 from plait.retry import Retry
+from plait.tasks import at_once
 
 log = structlog.get_logger("plait.reach")
 
@@ -22,7 +23,8 @@ log = structlog.get_logger("plait.reach")
 class StoreBehind:
     """The planes of `joined`, of which `stored` is written in the background, and the `others` at once.
 
-    `own_ports` returns the ports of `host`, and is complete when `own_records` is called.
+    `own_ports` returns the ports of `host`, and is complete when `own_records` is called. `turn`
+    returns when the store is to be written.
     """
 
     def __init__(
@@ -34,8 +36,10 @@ class StoreBehind:
         others: Reach,
         own_ports: Callable[[], Iterable[Place]],
         declare_whole: Callable[[], None],
+        turn: Callable[[], Awaitable[object]] = at_once,
     ) -> None:
         self._host = host
+        self._turn = turn
         self._joined = joined
         self._stored = stored
         self._others = others
@@ -100,6 +104,7 @@ class StoreBehind:
 
     async def _catch_up(self) -> None:
         while await self._wake.wait():
+            await self._turn()
             async for retry in Retry():
                 self._wake.clear()
                 try:

@@ -22,7 +22,7 @@ identity is recognised by one of its networks or ports, whose ids are random.
 import asyncio
 import math
 from bisect import bisect_left
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from time import monotonic
 from uuid import uuid4
@@ -66,6 +66,7 @@ from plait.store.identity import (
     sealed,
 )
 from plait.store.reads import as_read, portions
+from plait.tasks import SharedWork
 
 log = structlog.get_logger("plait.store")
 EPOCH_TTL_S = 3600
@@ -112,7 +113,7 @@ class KnownStore:
         self._checked_keys = (*self._fence, self._epoch.key)
         self._identity_at = ABSENT
         self._reported = ABSENT
-        self._checks = _SharedWork(self._check_identity)
+        self._checks = SharedWork(self._check_identity)
 
     @property
     def refusal(self) -> str:
@@ -335,28 +336,6 @@ class KnownStore:
         self.known = replace(self.known, seen=seen, written=written)
         if is_written:
             self._on_written()
-
-
-class _SharedWork:
-    """Work shared by all callers that request it before it begins. Later callers wait for the next run."""
-
-    def __init__(self, work: Callable[[], Awaitable[None]]) -> None:
-        self._work = work
-        self._turn = asyncio.Lock()
-        self._next: asyncio.Task[None] | None = None
-
-    async def after_now(self) -> None:
-        """Return when a turn that begins from now on is over. Raises what the work raises."""
-        if self._next is None:
-            self._next = asyncio.create_task(self._begin())
-            # Retrieve the exception here: a cancelled caller would leave it unread, and asyncio would log it.
-            self._next.add_done_callback(lambda task: task.cancelled() or task.exception())
-        await asyncio.shield(self._next)
-
-    async def _begin(self) -> None:
-        async with self._turn:
-            self._next = None
-            await self._work()
 
 
 class Histogram:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from plait.agent.faults import Faults
 from plait.agent.part import Part
-from plait.agent.replica.addresses import HeldAddresses
+from plait.agent.replica.addresses import MIN_SPARES, HeldAddresses
 from plait.agent.replica.pending import followed_key
 from plait.agent.replica.records import NeedsStore
 from plait.agent.replica.replica import Replica
@@ -39,6 +39,8 @@ log = structlog.get_logger("plait.replica")
 
 R = TypeVar("R")
 STORED_WITHIN_S = 5.0
+LULL_S, LONGEST_DELAY_S = 0.1, 1.0
+"""With gossip, a port without names is stored when changes have paused so long, or after the longer time."""
 _REMEMBERED_LOSSES = 1024
 
 
@@ -46,7 +48,7 @@ class OwnPorts(Part):
     """`records` is the local store, and `replica` the real one. `lost`: why ports were taken away, by id.
 
     `disk` None: the replica does not outlast the process. `has_gossip`: other hosts learn of endpoints
-    without the store.
+    without the store. `has_written` is clear while changes wait for a lull: reports of the ports wait, too.
     """
 
     def __init__(
@@ -68,6 +70,10 @@ class OwnPorts(Part):
         self._disk = disk
         self._choosing, self._writing = asyncio.Lock(), asyncio.Lock()
         self._is_due, self._is_unsynced = asyncio.Event(), asyncio.Event()
+        self._is_urgent, self.has_written = asyncio.Event(), asyncio.Event()
+        self.has_written.set()
+        self._begun = self._finished = 0
+        """The numbers of the last pass of `write` that has begun, and of the last that has succeeded."""
         self._may_write = True
         self._is_late = False
         self.records.watchers.append(self._records_changed)
@@ -160,6 +166,8 @@ class OwnPorts(Part):
                 lacking = f"address {spec.addresses[0]}" if spec.addresses else "a free address"
                 raise StoreUnavailable(f"this host does not hold {lacking}, and {error}") from None
         self.addresses.note_use(port, spec.addresses or ())
+        if any(2 * len(self.addresses.free(fixed.subnet)) <= MIN_SPARES for fixed in port.addresses):
+            self._is_urgent.set()
         return port
 
     def _with_held_addresses(self, spec: PortSpec, view: NetworkView) -> PortSpec | None:
@@ -197,7 +205,11 @@ class OwnPorts(Part):
             await self.replica.get([keys.host(self.records.host)])
         if not self._may_write:
             raise StoreUnavailable("another agent has this host's name", "see 'plait status'")
+        earlier = self._begun
         async with self._writing:
+            if self._finished > earlier:
+                return
+            self._begun += 1
             await self.replica.complete()
             await self.writer.write()
             await self.replica.complete()
@@ -210,7 +222,8 @@ class OwnPorts(Part):
                     await self.replica.verify([key])
                 self.records.settle(surplus)
             await self.addresses.refill()
-            self._is_late = False
+            self._is_late, self._finished = False, self._begun
+            self.has_written.set()
             self._faults.set(
                 "replica", *map(fault_kinds.CHANGE_REFUSED.quoting, dict.fromkeys(self.writer.problems))
             )
@@ -261,10 +274,23 @@ class OwnPorts(Part):
                 except StoreError as error:
                     log.debug("containers can't be stored yet", reason=str(error))
                     is_done = False
+                self.has_written.set()
                 if is_done:
                     retry.succeeded()
                 is_idle = is_done or not self._may_write
                 await wait_at_most(self._is_due, None if is_idle else retry.next_delay_s())
+                if self.has_gossip:
+                    await self._lull()
+
+    async def _lull(self) -> None:
+        """Wait while an engine builds ports, because nobody needs the states in between."""
+        for _ in range(round(LONGEST_DELAY_S / LULL_S)):
+            if self._is_urgent.is_set() or not (self._is_due.is_set() and self.records.pending):
+                break
+            self._is_due.clear()
+            self.has_written.clear()
+            await wait_at_most(self._is_urgent, LULL_S)
+        self._is_urgent.clear()
 
     async def _keep_synced(self) -> None:
         """Sync every change soon: after a power failure, older rules would open what is closed by now."""
@@ -278,6 +304,9 @@ class OwnPorts(Part):
 
     def _records_changed(self, changed: Collection[str]) -> None:
         self._is_unsynced.set()
+        unstored = (key for key in changed if key in self.records.pending and key.startswith(keys.BOUND))
+        if any((port := self.records.find(Port, key)) and port.aliases for key in unstored):
+            self._is_urgent.set()  # The user's next command may name the container.
         if self.records.pending or any(
             key.startswith((keys.SPARES, keys.DOCKER, keys.NETWORKS)) for key in changed
         ):

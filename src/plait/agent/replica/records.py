@@ -8,6 +8,7 @@ Rule 2: a local commit may change only the host's own objects. Any other raises 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import TypeVar
 
 import msgspec
@@ -307,6 +308,7 @@ class ReplicaRecords(MemoryStore):
         return records | {followed_key(thing): encode(thing) for thing in (service, *merged)}
 
 
+@lru_cache(maxsize=256)
 def _decoded(key: str, value: bytes | None) -> Entity | None:
     if value is not None and (kind := type_at(key)) is not None:
         with suppress(Invalid):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from plait.agent.feeds.sources import restore_port_copies
 from plait.agent.replica import scope
+from plait.agent.replica.joint_requests import JointRequests
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
 from plait.model.codec import encode
@@ -60,6 +61,7 @@ class Replica(Store):
         self.on_store: Callable[[str], None] = lambda reason: None
         self.on_scope: Callable[[], None] = lambda: None
         self._store = store
+        self._joint = JointRequests(store)
         self._bound = keys.bound.prefix(host)
         self._roots = self.records.notes(_ROOTS, tuple[str, ...])
         self._is_identified = False
@@ -222,13 +224,13 @@ class Replica(Store):
 
     # -- the store contract
 
-    async def _available_store(self) -> Store:
+    async def _available_store(self) -> JointRequests:
         """Return the store. In an outage, wait only until the watches have tried once more."""
         if self.outage:
             await wait_at_most(self._answers, 1.5 * LAST_RETRY_S)
         if self.outage:
             raise StoreUnavailable(self.outage)
-        return self._store
+        return self._joint
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
         outcome = await (await self._available_store()).commit(compares, writes)
@@ -242,7 +244,8 @@ class Replica(Store):
         return await (await self._available_store()).snapshots(prefixes)
 
     async def first(self, prefix: str, count: int) -> Snapshot:
-        return await (await self._available_store()).first(prefix, count)
+        await self._available_store()
+        return await self._store.first(prefix, count)
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
         return await (await self._available_store()).get(keys)

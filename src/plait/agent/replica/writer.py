@@ -21,7 +21,7 @@ from plait.intent import Intent, IntentError, NotFound, Stale, Taken
 from plait.intent.closing import closed_group
 from plait.intent.cluster.docker import remove_docker, write_docker
 from plait.intent.commit import spares
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, in_flight
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import readdressed, uses_of
 from plait.intent.ports.deletion import delete_ports
@@ -38,6 +38,8 @@ from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, Write
 from plait.store.kinds import CLAIM, has_trait, key_of, records_of, records_of_all, type_at
 from plait.store.reads import Items, as_read, decode_all, portions, read_all
 
+_PORTS_TOGETHER = 12
+"""Their requests are joined (`joint_requests.py`)."""
 _PUBLICATIONS_TOGETHER = MAX_COMMIT_OPS // 10
 _CLAIMED = {"ip": "address", "mac": "MAC"}
 
@@ -72,18 +74,21 @@ class Writer:
         def of(kind: type[Entity], *, removed: bool) -> dict[str, Pending]:
             return {k: p for k, p in pending.items() if type_at(k) is kind and (p.value is None) == removed}
 
+        async def take(step: Callable[[str, Pending], Awaitable[None]], key: str) -> None:
+            with self._refusal_noted():
+                await step(key, pending[key])
+
+        ports = of(Port, removed=False)
         steps = (
-            (self._write_network, of(DockerNetwork, removed=False)),
-            (self._retire_port, of(Port, removed=True)),
-            (self._write_port, of(Port, removed=False)),
-            (self._delete_port, of(Port, removed=True)),
-            (self._delete_network, of(DockerNetwork, removed=True)),
+            (self._write_network, of(DockerNetwork, removed=False), 1),
+            (self._retire_port, of(Port, removed=True), _PORTS_TOGETHER),
+            (self._write_port, ports, 1 if any(map(self._frees_name, ports)) else _PORTS_TOGETHER),
+            (self._delete_port, of(Port, removed=True), _PORTS_TOGETHER),
+            (self._delete_network, of(DockerNetwork, removed=True), 1),
         )
         await self._write_publications(of(Publication, removed=True))
-        for step, changes in steps:
-            for key, change in changes.items():
-                with self._refusal_noted():
-                    await step(key, change)
+        for step, changes, together in steps:
+            await in_flight(changes, partial(take, step), at_once=min(together, len(changes)))
         while self._untidy and self.tidy is not None:
             with self._refusal_noted():
                 await self.tidy(self._untidy[0])
@@ -105,6 +110,13 @@ class Writer:
         return type_at(key) in (Backend, BackendHealth) and not has_port
 
     # -- ports
+
+    def _frees_name(self, key: str) -> bool:
+        """Whether a container was renamed. A later change may need its former name."""
+        if "name" in self._records.pending[key].fields and (stored := self._records.stored_value(key)):
+            with suppress(Invalid):
+                return bool(decode(Port, stored).aliases)
+        return False
 
     async def _write_port(self, key: str, change: Pending) -> None:
         async def make(failed: Failed) -> Plan[None]:

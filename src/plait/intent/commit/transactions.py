@@ -155,7 +155,9 @@ async def remove_all(store: Store, removed: Sequence[str], *compares: Compare) -
         await _commit(store, compares, gone(portion))
 
 
-async def in_flight(parts: Iterable[R], commit: Callable[[R], Awaitable[object]]) -> None:
+async def in_flight(
+    parts: Iterable[R], commit: Callable[[R], Awaitable[object]], *, at_once: int = COMMITS_IN_FLIGHT
+) -> None:
     """Commit the parts of a large request, several at a time. Raises a failure once all have ended."""
     import asyncio  # Listings import this module, and start faster without it.
 
@@ -165,6 +167,6 @@ async def in_flight(parts: Iterable[R], commit: Callable[[R], Awaitable[object]]
         for part in remaining:
             await commit(part)
 
-    for outcome in await asyncio.gather(*(work() for _ in range(COMMITS_IN_FLIGHT)), return_exceptions=True):
+    for outcome in await asyncio.gather(*(work() for _ in range(at_once)), return_exceptions=True):
         if outcome is not None:
             raise outcome
