@@ -200,14 +200,15 @@ def test_containers_are_never_open_and_end_with_exactly_their_ports(seed):
     rush(history(seed))
 
 
-def test_twenty_containers_that_start_together_need_two_inspections_each():
+def test_twenty_containers_that_start_together_need_one_inspection_each_and_few_commits():
     async def compose_up():
         async with docker_host(random.Random(0)) as host:
-            docker = host.docker
+            docker, before = host.docker, (await host.intent.store.get([])).revision
             for number, networks in enumerate([("back",), ("front",)] * 8 + [("back", "front")] * 4):
                 docker.spawn(docker.start(docker.create(f"c{number}", {}, networks)))
             await host.check_settled()
             assert len(host.running()) == 20
-            assert docker.asked["inspection"] <= 40
+            assert docker.asked["inspection"] <= 20
+            assert (await host.intent.store.get([])).revision - before < len(host.devices)
 
     rush(compose_up())

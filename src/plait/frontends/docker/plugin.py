@@ -258,7 +258,10 @@ class DockerPlugin(Part):
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
         facts = self._reconciler.facts(docker.project, docker.network)
-        starting = await self._starting.candidates(docker.id, request.sandbox_key, self.networks.names, facts)
+        has_egress = not docker.has_docker_gateway and await self._may_be_way_out(docker, publishes=True)
+        starting = await self._starting.candidates(
+            docker.id, request.sandbox_key, self.networks.names, facts, by_networks=not has_egress
+        )
         if (groups := await self._first_groups(docker, starting)) is None:
             try:
                 groups = {await self._site.own.ensure(docker.project, closed_group)}
@@ -271,7 +274,9 @@ class DockerPlugin(Part):
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
         publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
-        may_be_way_out = docker.has_docker_gateway or await self._may_be_way_out(docker, publishes=publishes)
+        may_be_way_out = (
+            has_egress or docker.has_docker_gateway or await self._may_be_way_out(docker, publishes=publishes)
+        )
         lacks_egress = not may_be_way_out and await self.networks.lead_out(others)
         routes += tuple(await self.endpoints.route_to_resolver(attached, lacks_egress=lacks_egress))
         if lacks_egress or docker.has_docker_gateway:

@@ -18,6 +18,7 @@ from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
 from plait.frontends.http import HttpError
+from plait.tasks import SharedWork
 
 _LISTS_WITHIN_S = 1.0
 """While Docker itself starts, with its containers, it answers no request."""
@@ -37,33 +38,38 @@ class StartingContainers:
         self.has_endpoint: Callable[[str], bool] = lambda id: False
         """Whether Docker has created an endpoint at this plugin, and has not deleted it."""
         self._engine = engine
+        self._listing = SharedWork(self._list)
         self._sandboxes: dict[str, tuple[frozenset[str], str]] = {}
         """The endpoints and the network namespace of running containers, by id."""
         self._inspections: dict[str, asyncio.Task[bool]] = {}
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
 
     async def candidates(
-        self, network: str, sandbox: str, names: Mapping[str, str], facts: NetworkFacts
+        self, network: str, sandbox: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
     ) -> list[ListedContainer] | None:
         """Return the containers one of which comes to a Docker network; None if Docker does not answer.
 
         `sandbox`: the container's network namespace. `names`: the ids of networks by Docker's names.
+        `by_networks`: the answer depends on the container's other networks.
         """
         try:
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
-                listed = await self._engine.containers()
+                listed = await self._listing.after_now()
         except _TROUBLE:
             return None
         found = [
             each for each in listed if each.may_join(network, names) and not self._is_elsewhere(each, sandbox)
         ]
-        return await self._locked(found, partial(_traits, facts=facts), sandbox) or found
+        return (
+            await self._locked(found, partial(_traits, facts=facts, by_networks=by_networks), sandbox)
+            or found
+        )
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
-                listed = await self._engine.containers()
+                listed = await self._listing.after_now()
         except _TROUBLE:
             return None
 
@@ -113,6 +119,11 @@ class StartingContainers:
                     del remaining[id]
         return list(remaining.values())
 
+    async def _list(self) -> list[ListedContainer]:
+        """Docker may never answer, and later callers wait for this request."""
+        async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+            return await self._engine.containers()
+
     async def _inspect(self, id: str) -> bool:
         """Return whether Docker has answered."""
         try:
@@ -138,13 +149,17 @@ class StartingContainers:
         return endpoints == container.endpoints and own != sandbox
 
 
-def _traits(container: ListedContainer, facts: NetworkFacts) -> object:
+def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: bool) -> object:
     """Return all of a candidate that the plugin's answer depends on."""
     ours = {
         each for each in (container.labels or {}).items() if labels.is_ours(each[0]) or each[0] == SERVICE_ID
     }
     named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.title)))
-    return container.state == "running", frozenset(container.networks), frozenset(ours), named
+    return (
+        frozenset(ours),
+        named,
+        by_networks and (container.state == "running", frozenset(container.networks)),
+    )
 
 
 def other_networks(

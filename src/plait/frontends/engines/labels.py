@@ -12,6 +12,7 @@ A feature may add a label of its own, whose text only that feature reads.
 
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Protocol, cast
 
 import msgspec
@@ -102,6 +103,7 @@ def workload_of(labels: Mapping[str, str], name: str = "") -> str | None:
     return next(filter(checks.is_workload, (of_compose, labels.get(SWARM_SERVICE, ""), name)), None)
 
 
+@lru_cache(maxsize=1024)
 def is_ours(name: str) -> bool:
     """Whether a label may be meant for Plait, however it is spelt: also `Plait-Group`."""
     return name.lower().startswith("plait.") or _normalised(name) in (*GROUPS, *DOMAINS)
