@@ -79,6 +79,7 @@ soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--f
 	@$(AS_ROOT) $(BIN)/python -m tests.soak $(SOAK)
 
 bench: setup ## Measure, for minutes (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
+	@scripts/setup wrk:wrk git:git
 	@$(AS_ROOT) bench/run $(BENCH)
 
 docs: ## Regenerate the pages that come out of the code: commands, options, API resources, metrics, flow tables

@@ -1,6 +1,6 @@
 """What a user of Docker feels: commands and DNS in a default cluster, beside Docker's bridge.
 
-    bench/run bridge [--turns 9] [--parts run compose dns crowd]
+    bench/run bridge [--turns 9] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT]
 
 Claims, as ratios to the bridge: `docker run` at most 1.0, also with the host's first `-p`; `compose up` and
 `restart` of 20 services 1.1; a lookup of a service 2, and of a repeated outside name 1.2. The 200th start on
@@ -8,20 +8,25 @@ a host is at most 1.3 times as much slower than the first as on the bridge.
 
 One host has Plait as `plait cluster init` sets it up, and another has only Docker. They take turns in
 alternating order, and each ratio is that of one turn. The fast path is off, as with the kernel's datapath.
+`--docker` is the Debian release whose Docker both have, or `installed`. With `--earlier`, the agent of that
+commit takes turns, too, in a lab of its own.
 """
 
 import argparse
 import json
 import os
 import socket
+import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from statistics import median
+from unittest.mock import patch
 
 import dns.message
+from tests.earlier import unpack
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import WAIT, says
 from tests.lab.docker.dns_server import OWN_NAMES, dns_server
@@ -31,10 +36,12 @@ from frame.meters import cpu_s, pids
 from frame.record import Record
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
+from plait.model.host_address import RESOLVERS
 
 PLAIT, BRIDGE = "Plait", "Docker's bridge"
 GOALS = {
@@ -51,34 +58,40 @@ SETTLES_S = 0.5
 
 
 class Comparison:
-    def __init__(self, lab: Lab, engines: dict[str, Engine], turns: int) -> None:
+    def __init__(self, agents: dict[str, int], engines: dict[str, Engine], turns: int) -> None:
         self.engines, self.count = engines, turns
         self.record = Record("bridge")
+        self._docker = f"Docker {engines[PLAIT].ask('GET', '/version')['Version']}"
         self.took_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-        self._cpu_ms: dict[str, list[float]] = defaultdict(list)
-        self._agent = pids(lab)["h1/agent"]
+        self._cpu_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+        self._agents = agents
 
     def turns(self, count: int = 0) -> Iterator[tuple[str, Engine]]:
         for turn in range(count or self.count):
             yield from sorted(self.engines.items(), reverse=bool(turn % 2))
 
     def measure(self, what: str, who: str, command: Callable[[], object]) -> None:
-        before = cpu_s(self._agent)
+        before = cpu_s(self._agents.get(who, 0))
         self.took_ms[what][who].append(elapsed_ms(command))
         time.sleep(SETTLES_S)
-        if who == PLAIT:
-            self._cpu_ms[what].append(1000 * (cpu_s(self._agent) - before))
+        if who in self._agents:
+            self._cpu_ms[what][who].append(1000 * (cpu_s(self._agents[who]) - before))
 
     def report(self) -> None:
         for what, sides in self.took_ms.items():
             for who, values in sides.items():
-                self.record.add(what, values, who=who)
-            ratios = [ours / theirs for ours, theirs in zip(sides[PLAIT], sides[BRIDGE], strict=True)]
+                self.record.add(what, values, who=who, at=self._docker)
             goal = at_most(GOALS[what]) if what in GOALS else None
-            self.record.add(f"{what}, ratio", ratios, unit="x", goal=goal)
-            if what in self._cpu_ms:
-                self.record.add(f"{what}, the agent's CPU", self._cpu_ms[what])
+            self.record.add(f"{what}, ratio", ratios(sides, BRIDGE), unit="x", goal=goal)
+            for who, values in (cpu_ms := self._cpu_ms[what]).items():
+                self.record.add(f"{what}, the agent's CPU", values, who=who)
+                if who != PLAIT:
+                    self.record.add(f"{what}, the agent's CPU, ratio", ratios(cpu_ms, who), at=who, unit="x")
         self.took_ms.clear()
+
+
+def ratios(sides: dict[str, list[float]], peer: str) -> list[float]:
+    return [ours / theirs for ours, theirs in zip(sides[PLAIT], sides[peer], strict=True)]
 
 
 def elapsed_ms(work: Callable[[], object]) -> float:
@@ -88,7 +101,7 @@ def elapsed_ms(work: Callable[[], object]) -> float:
 
 
 def start(engine: Engine, *options: str) -> None:
-    engine.docker("run", "--detach", "--network=web", *options, IMAGE, *WAIT)
+    engine.docker("run", "--detach", "--network=web", *options, IMAGE, "sleep", "36000")
 
 
 def run(sides: Comparison) -> None:
@@ -104,7 +117,7 @@ def compose(sides: Comparison) -> None:
     places += [{"networks": ["front", "back"], "ports": [f"{port}:80"]} for port in range(8100, 8104)]
     services = {f"s{number}": {"image": IMAGE, "command": WAIT, **at} for number, at in enumerate(places)}
     for who, engine in sides.turns():
-        network = {"driver": "plait", "ipam": {"driver": "plait"}} if who == PLAIT else {}
+        network = {"driver": "plait", "ipam": {"driver": "plait"}} if who != BRIDGE else {}
         file = engine.host.directory / "compose.json"
         file.write_text(json.dumps({"services": services, "networks": {"front": network, "back": network}}))
         for command in (("up", "--detach"), ("restart", "-t0"), ("down", "-t0")):
@@ -115,22 +128,25 @@ def compose(sides: Comparison) -> None:
 def names(sides: Comparison) -> None:
     """On the bridge, an alias stands for the service."""
     for who, engine in sides.engines.items():
-        start(engine, "--label=plait.service=shop:80" if who == PLAIT else "--network-alias=shop")
+        start(engine, "--label=plait.service=shop:80" if who != BRIDGE else "--network-alias=shop")
         wait_until(partial(says, engine, "exec", "client", "nslookup", "-type=A", "shop."), "it has its name")
     outside = next(name for name in OWN_NAMES if "." in name)
     for who, engine in sides.turns():
         for what, name in (("DNS, a service", "shop"), ("DNS, a repeated outside name", outside)):
             sides.took_ms[what][who].append(lookup_ms(str(engine.namespaces()["client"]), name))
+    client = str(sides.engines[PLAIT].namespaces()["client"])
+    direct = [lookup_ms(client, "shop", RESOLVERS[0]) for _ in range(sides.count)]
+    sides.record.add("DNS, a service, without Docker's forwarding", direct)
 
 
-def lookup_ms(namespace: str, name: str) -> float:
-    """Return the median of 100 queries to Docker's resolver in a container."""
+def lookup_ms(namespace: str, name: str, server: str = "127.0.0.11") -> float:
+    """Return the median of 100 queries in a container, by default to Docker's resolver."""
     query, answers = dns.message.make_query(name, "A").to_wire(), []
     with netns.inside(namespace, lambda: socket.socket(type=socket.SOCK_DGRAM)) as client:
         client.settimeout(5)
 
         def look_up() -> None:
-            client.sendto(query, ("127.0.0.11", 53))
+            client.sendto(query, (server, 53))
             answers.append(client.recv(512))
 
         took_ms = median(elapsed_ms(look_up) for _ in range(100))
@@ -141,7 +157,8 @@ def lookup_ms(namespace: str, name: str) -> float:
 def crowd(sides: Comparison) -> None:
     took_ms = defaultdict(list)
     for who, engine in sides.turns(CROWD):
-        took_ms[who].append(elapsed_ms(partial(start, engine)))
+        if who in (PLAIT, BRIDGE):
+            took_ms[who].append(elapsed_ms(partial(start, engine)))
     growth = {who: median(ms[-sides.count :]) / median(ms[: sides.count]) for who, ms in took_ms.items()}
     what = f"the last of {CROWD} starts beside the first"
     for who, factor in growth.items():
@@ -162,9 +179,29 @@ def two_hosts() -> Iterator[tuple[Lab, dict[str, Engine]]]:
         ours, theirs = start_engines(lab.hosts.values(), AS_INSTALLED).values()
         create_network("web", ours)
         theirs.docker("network", "create", "web")
-        for engine in (ours, theirs):
-            engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
         yield lab, {PLAIT: ours, BRIDGE: theirs}
+
+
+@contextmanager
+def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
+    name = f"b{os.getpid()}-earlier"
+    with (
+        Lab.up(name, hosts=1, provider=True, store="etcd", encryption=True, fast_path=False) as lab,
+        dns_server(netns.RUN_NETNS / lab.provider.far),
+    ):
+        with patch.dict(os.environ, PYTHONPATH=str(unpack(commit, lab.directory))):
+            lab.host("h1").start_agent(docker=True, dns_upstreams=FAR_V4)
+            lab.host("h1").run(plait_command(), "host-uplink", "enable")
+        lab.wait_ready("h1")
+        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+        create_network("web", engine)
+        yield lab, engine
+
+
+def use_docker_of(release: str) -> None:
+    packages = "docker.io", "docker-cli", "containerd"
+    root = subprocess.check_output(["scripts/unpack", release, *packages], text=True).strip()
+    os.environ["PATH"] = f"{root}/usr/sbin:{root}/usr/bin:{os.environ['PATH']}"
 
 
 def main() -> None:
@@ -172,9 +209,21 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--turns", type=int, default=9)
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
+    parser.add_argument("--docker", default="sid")
+    parser.add_argument("--earlier")
     options = parser.parse_args()
-    with two_hosts() as (lab, engines):
-        sides = Comparison(lab, engines, options.turns)
+    if options.docker != "installed":
+        use_docker_of(options.docker)
+    with two_hosts() as (lab, engines), ExitStack() as stack:
+        labs = {PLAIT: lab}
+        if options.earlier:
+            who = f"Plait at {options.earlier}"
+            labs[who], engines[who] = stack.enter_context(earlier_host(options.earlier))
+        for engine in engines.values():
+            engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
+        sides = Comparison(
+            {who: pids(each)["h1/agent"] for who, each in labs.items()}, engines, options.turns
+        )
         for part in options.parts:
             parts[part](sides)
             sides.report()
