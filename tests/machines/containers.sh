@@ -5,6 +5,7 @@
 hosts="h1 h2 h3 h4"
 needs="systemd-nspawn:systemd-container"
 slower=1
+newer_host=h4
 
 cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/$run-$1"; }
 
@@ -12,7 +13,7 @@ init_of() { cat "$(cgroup_of "$1")/payload/init.scope/cgroup.procs"; }
 
 create() { # $1: host
     local release=bookworm address=("$(address_of "$1")" 192.0.2.1)
-    [ "$1" != h4 ] || release=${NEWER:-trixie}
+    [ "$1" != $newer_host ] || release=${NEWER:-trixie}
     [ "$1" != h3 ] || address=(10.77.0.2 10.77.0.1)
     in_turn build_base $release
     cp -a "$cache/$release" "$place/$1"

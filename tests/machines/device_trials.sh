@@ -1,22 +1,28 @@
 # shellcheck shell=bash
 # docs/how-to/devices.md, on a cluster of h1 and h2 that has the network `web`. The laptop is far.example.
 
-on_laptop() { # Its resolvconf writes a file of the trial, because the real one would change this machine's.
+on_laptop() { # The output passes a file, because wireguard-go would keep a pipe open.
+    local status=0
     (cd "$place/laptop" && PATH=$PWD:$PATH ip netns exec "$far" \
-        bash -ec "mount --bind resolv.conf /etc/resolv.conf; $1" </dev/null >>log 2>&1)
+        bash -ec "mount --bind resolv.conf /etc/resolv.conf; $1" </dev/null >log 2>&1) || status=$?
+    cat "$place/laptop/log"
+    return $status
 }
 
-the_laptop_queries_the_database() { on_laptop 'curl -fsm 5 http://database:5432/'; }
-
-the_laptop_is_refused() { ! the_laptop_queries_the_database; }
-
-a_laptop_joins() {
-    local page=docs/how-to/devices.md
+hand_over_to_the_laptop() { # Its resolvconf writes a file of the trial, because the real one would change this machine's.
     mkdir -p "$place/laptop"
     : >"$place/laptop/resolv.conf"
     # shellcheck disable=SC2016
     install <(printf '#!/bin/sh\n[ "$1" != -a ] || cat >resolv.conf\n') "$place/laptop/resolvconf"
-    follow $page '^## Add a device'
+    on h1 <<<'cat ana.conf' >"$place/laptop/ana.conf"
+}
+
+the_laptop_queries_the_database() { quietly on_laptop 'curl -fsm 5 http://database:5432/'; }
+
+the_laptop_is_refused() { ! the_laptop_queries_the_database; }
+
+a_laptop_joins() {
+    OWN_VALUES=s/shop_back/web/ follow docs/how-to/devices.md '^## Add a device'
     on h2 <<'END'
 plait group create database
 plait rule add database --group admins --protocol tcp --port 5432
@@ -25,8 +31,8 @@ plait port plug database --network web --netns database --group database
 systemd-run --quiet --unit=database ip netns exec database python3 -m http.server -d /var/tmp 5432
 END
     on h1 <<<'plait cluster firewall'
-    on h1 <<<'cat ana.conf' >"$place/laptop/ana.conf"
-    on_laptop "$(block $page "$(grep -n '^```sh laptop' $page | cut -d: -f1)")"
+    hand_over_to_the_laptop
+    follow docs/how-to/devices.md '^## Connect the laptop'
     within 60 "the laptop queries the database by its name" the_laptop_queries_the_database
 
     say "the device is refused outside the database's rule, and 'why' shows it"

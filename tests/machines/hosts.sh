@@ -3,6 +3,7 @@
 
 pack_site() { # The pages of far.example, and an image that serves the same. It stands in for those of Docker's registry.
     mkdir -p "$place/site/cgi-bin"
+    echo paid >"$place/site/index.html"
     head -c 100K /dev/urandom | base64 >"$place/site/large"
     # By this page, a client outside makes a container fetch a page: http://HOST/cgi-bin/fetch?two/large
     # shellcheck disable=SC2016
@@ -24,6 +25,22 @@ for arguments in imports(pathlib.Path()):
     print("docker", shlex.join(arguments))
 END
     echo PAYMENT_URL=http://far.example/large >"$place/shop/.env"
+}
+
+pull_shop() { # $1: containers, which get Compose and the images of pack_shop
+    local host
+    for host in $1; do
+        install -D -t "$place/$host/usr/local/lib/docker/cli-plugins" "$place/shop/docker-compose"
+        cp -lf "$place"/shop/{imports,*.tar} "$place/$host/root"
+    done
+    on_each "$1" 'sh -e imports; docker tag shop-api shop-worker' >/dev/null
+}
+
+pack_newer_package() { # $1: the folder that gets this package with a higher version
+    dpkg-deb --raw-extract dist/plait_*.deb "$place/newer"
+    sed -i 's/^Version: .*/&.1/' "$place/newer/DEBIAN/control"
+    dpkg-deb -Zzstd -z1 --build "$place/newer" "$1"
+    rm -r "$place/newer"
 }
 
 prepare() { # $1: host, $2: its root
@@ -71,6 +88,8 @@ pull_images() { # $1: hosts
     on_each "$1" 'docker import --change "CMD [\"httpd\", \"-f\"]" --change "EXPOSE 80" image.tar nginx >/dev/null
         docker tag nginx alpine'
 }
+
+pull_postgres() { on "$1" <<<'docker import --change "CMD [\"httpd\", \"-f\", \"-p\", \"5432\"]" image.tar postgres'; }
 
 quietly() { "$@" >/dev/null 2>&1; }
 
@@ -120,22 +139,4 @@ pings_end() { # $1: host; 100 more answers follow the trial, because the last pi
             print lost " of " last " pings lost"
             exit lost > 0
         }'
-}
-
-# -- the manual: a block that begins with ```sh h1 h2 runs on h1, then on h2
-
-block() { # Print the block that begins in line $2 of page $1.
-    awk -v first="$2" 'NR > first { if (/^```/) exit; print }' "$1"
-}
-
-follow() { # $1: page, $2: which sections, by their headings, $3: the hosts that do what is for h2 [h2]
-    local line marked host text
-    while IFS=: read -r line marked; do
-        for host in ${marked/h2/${3:-h2}}; do
-            text=$(block "$1" "$line")
-            say "$1:$line on $host"$'\n'"$text"$'\n'
-            [[ $text != *TOKEN* ]] || text=${text/TOKEN/$(token ${TOKEN_OPTIONS:-})}
-            on "$host" <<<"$text"
-        done
-    done < <(awk -v wanted="$2" '/^#+ / { is_wanted = $0 ~ wanted } is_wanted && sub(/^```sh h/, "h") { print NR ":" $0 }' "$1")
 }

@@ -3,15 +3,14 @@
 # Pebble on far.example is the CA, so the how-to's set-up gets `--ca`. The DNS sends all challenges to h1.
 
 acme_host=far.example
+with_pebble="s|^plait proxy setup .*|& --ca https://$acme_host:14000/dir --ca-file pebble.crt|"
 
 a_name_is_served_by_https() {
-    local how_to=docs/how-to/https.md
     scripts/setup pebble:pebble openssl:openssl faketime:faketime
-    start_pebble
     offer_caddy 'h1 h2'
+    start_pebble 'h1 h2'
     stop_the_shop
-    sed "s|^plait proxy setup .*|& --ca https://$acme_host:14000/dir --ca-file pebble.crt|" $how_to >"$place/https.md"
-    follow "$place/https.md" '^## Set up a site'
+    OWN_VALUES=$with_pebble follow docs/how-to/https.md '^## Set up the proxy|^## Set up a site'
     within 60 "both proxies serve the name" both_proxies_answer
     say "h1 reboots, and is set up a second time"
     reboot_host h1
@@ -23,7 +22,7 @@ a_name_is_served_by_https() {
     on h2 <<<'systemctl start plait-agent'
     [ "$(grep -c 'Issued certificate' "$place/pebble.log")" = 2 ] || fail "each proxy is to order one certificate"
     ! grep 'set INVALID' "$place/pebble.log" || fail "a challenge has failed"
-    follow $how_to '^## Remove the proxy'
+    follow docs/how-to/https.md '^## Remove the proxy'
     on_each 'h1 h2' 'plait proxy remove --purge; ! find /etc /run /var/lib -maxdepth 4 -name "plait-proxy*" | grep .'
     on h2 <<<'docker rm -f shop-1'
     stop_process pebble
@@ -47,7 +46,7 @@ https_alone() { # On fresh hosts.
     a_name_is_served_by_https
 }
 
-start_pebble() {
+start_pebble() { # $1: the hosts that get its certificate
     # The clocks of emulated hosts are behind.
     faketime -f -1d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$acme_host \
         -addext subjectAltName=DNS:$acme_host -keyout "$place/pebble.key" -out "$place/site/pebble.crt" 2>/dev/null
@@ -60,12 +59,13 @@ END
         pebble -config "$place/pebble.json" -dnsserver 192.0.2.1:53
     within 20 "Pebble answers" ip netns exec "$far" curl -sf --noproxy '*' --cacert "$place/site/pebble.crt" \
         -o "$place/pebble-root.crt" "https://$acme_host:15000/roots/0" --resolve $acme_host:15000:198.51.100.10
+    on_each "$1" 'curl -sO far.example/pebble.crt'
 }
 
 offer_caddy() { # $1: hosts; add this machine's release of the package to their repositories
     mkdir -p "$place/caddy"
     (cd "$place/caddy" && apt-get -qq download caddy libnss3-tools libnss3 libnspr4 && tar cf ../site/caddy.tar ./*.deb)
-    on_each "$1" 'apt-get install curl >/dev/null </dev/null; curl -sO far.example/pebble.crt; cd /var/local/packages
+    on_each "$1" 'apt-get install curl >/dev/null </dev/null; cd /var/local/packages
         curl -s far.example/caddy.tar | tar x; apt-ftparchive packages . >Packages; apt-get update'
 }
 

@@ -89,7 +89,8 @@ a_busy_host_founds_a_cluster() {
     before=$(on h1 <<<"$running")
     pings_begin h1 'docker exec before ping -i 0.1 198.51.100.10'
     while_apt_is_locked h1 "$(line_of_the_manual init)" /var/lib/apt/lists/lock /var/lib/dpkg/lock-frontend |
-        shows docs/how-to/install.md '^## Install from a checkout'
+        tee "$place/output"
+    grep 'to do: restart Docker' "$place/output"
     say "the line is safe to run again"
     on h1 <<<"$(line_of_the_manual init); test -s /usr/share/doc/plait/docs/how-to/cluster.md"
     pings_end h1
@@ -117,39 +118,22 @@ dockers_dns_servers() { # Start those of h1's daemon.json until this subshell en
         ip -n "$far" address replace 198.51.100.$server/24 dev eth0
         in_background dns$server ip netns exec "$far" dnsmasq --keep-in-foreground --conf-file=/dev/null --pid-file= \
             --no-resolv --no-hosts --local=/#/ --bind-interfaces --listen-address=198.51.100.$server \
-            --host-record=only$server.example,far.example,198.51.100.10
+            --host-record=only$server.example,far.example,example.com,198.51.100.10
     done
-}
-
-shows() { # $1: page, $2: sections. Standard input has each line of their ```text blocks, but for numbers and from a … on.
-    local line output blur='s/[0-9]+/0/g; s/ +/ /g'
-    tee "$place/output"
-    output=$(sed -E "$blur" "$place/output")
-    while read -r line; do
-        [[ $output == *"${line%%…*}"* ]] || fail "$1 shows a line that no command has printed: $line"
-    done < <(awk -v wanted="$2" '/^#+ / { is_wanted = $0 ~ wanted } /^```/ { is_shown = /text/; next } is_wanted && is_shown' \
-        "$1" | sed -E "$blur")
 }
 
 the_shop_is_split() (
     say "the shop moves from h1's bridge to two hosts and back; h1's Docker still has its former configuration"
     dockers_dns_servers
     pack_shop
-    for host in h1 h4; do
-        install -D -t "$place/$host/usr/local/lib/docker/cli-plugins" "$place/shop/docker-compose"
-        install -D -m 644 -t "$place/$host/root/shop" "$place/shop/.env"
-        cp -lf "$place"/shop/{imports,*.tar} "$place/$host/root"
-        on $host <<<'sh -e imports; docker tag shop-api shop-worker' >/dev/null
-    done
-    {
-        follow docs/tutorial/shop.md '^## [1-4]' h4
-        eventually h1 'curl -fsS http://localhost:8080/api/orders/2 | grep paid'
-        on h4 <<<'cd shop; docker compose up -d; [ "$(docker ps --format {{.Names}} | sort | xargs)" = "shop-api-1 shop-worker-1" ]'
-        on h1 <<<'docker run -d --name plain --network shop_front nginx; plait doctor docker | grep "restart docker"
-            docker rm -f plain; plait doctor docker >said; ! grep "restart docker" said'
-        ip netns exec "$far" curl -fsSm 10 http://192.0.2.11:8080/api/orders/1
-        follow docs/tutorial/shop.md '^## [5-6]' h4
-    } 2>&1 | shows docs/tutorial/shop.md '^## '
+    pull_shop 'h1 h4'
+    walk docs/tutorial/shop.md '^## [1-4]' h4
+    eventually h1 'curl -fsS http://localhost:8080/api/orders/2 | grep paid'
+    on h4 <<<'cd shop; docker compose up -d; [ "$(docker ps --format {{.Names}} | sort | xargs)" = "shop-api-1 shop-worker-1" ]'
+    on h1 <<<'docker run -d --name plain --network shop_front nginx; plait doctor docker | grep "restart docker"
+        docker rm -f plain; plait doctor docker >said; ! grep "restart docker" said'
+    ip netns exec "$far" curl -fsSm 10 http://192.0.2.11:8080/api/orders/1
+    walk docs/tutorial/shop.md '^## [5-6]' h4
 )
 
 names_outside_plait_resolve_as_before() (
@@ -170,17 +154,13 @@ names_outside_plait_resolve_as_before() (
 apt_upgrades_without_loss() {
     say "a newer release appears, and apt-get upgrade installs it under pings"
     local host agent='systemctl show --value -p MainPID plait-agent' before
-    dpkg-deb --raw-extract dist/plait_*.deb "$place/newer"
-    sed -i 's/^Version: .*/&.1/' "$place/newer/DEBIAN/control"
-    dpkg-deb -Zzstd -z1 --build "$place/newer" "$place/site/plait"
-    rm -r "$place/newer"
+    pack_newer_package "$place/site/plait"
     sign_release plait
     pings_begin h4 'docker exec two ping -i 0.05 one'
     pings_begin h1 'docker exec one ping -i 0.05 198.51.100.10'
     for host in h1 h4; do
         before=$(on $host <<<"$agent")
-        on $host <<<'apt-get update; apt-get upgrade --yes; dpkg-query -W plait | grep "\.1$"; plait status --wait 60' |
-            shows docs/how-to/upgrade.md '^# '
+        on $host <<<'apt-get update; apt-get upgrade --yes; dpkg-query -W plait | grep "\.1$"; plait status --wait 60'
         [ "$(on $host <<<"$agent")" != "$before" ] || fail "the former agent still runs on $host"
     done
     pings_end h4
@@ -209,7 +189,7 @@ the_installer_works_without_settings() {
 
 a_host_is_removed() {
     echo 'APT::Get::Assume-Yes "1";' >"$place/h4/etc/apt/apt.conf.d/yes"
-    follow docs/how-to/uninstall.md '^# Remove a host' h4 2>&1 | shows docs/how-to/uninstall.md '^# '
+    walk docs/how-to/uninstall.md '^# Remove a host' h4
     grep plait.sources "$place/output"
     on h1 <<<'plait status --wait 60 >said; ! grep h4 said'
 }

@@ -69,7 +69,7 @@ END
         leases+=("--dhcp-host=$(mac_of "$host"),$(address_of "$host")")
     done
     in_background dnsmasq ip netns exec "$wire" dnsmasq --keep-in-foreground --conf-file=/dev/null --pid-file= \
-        --no-resolv --no-hosts --local=/#/ --host-record=far.example,198.51.100.10 --leasefile-ro --no-ping \
+        --no-resolv --no-hosts --local=/#/ --host-record=far.example,example.com,198.51.100.10 --leasefile-ro --no-ping \
         --host-record=shop.example.com,192.0.2.11 \
         --dhcp-authoritative --dhcp-range=192.0.2.0,static --dhcp-range=10.77.0.0,static "${leases[@]}" \
         "--dhcp-host=$(mac_of h3),10.77.0.2"

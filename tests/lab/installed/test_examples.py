@@ -30,7 +30,8 @@ FILES = {
     "production.yaml": "services: {web: {dns: 192.0.2.53}}\n",
     ".ssh/id_ed25519.pub": "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== me\n",
     "ana.yaml": f"devices: {{ana: {{network: web, hosts: [h1], public-key: '{'E' * 43}='}}}}\n",
-    "rules.yaml": "groups: {web: {}}\n",
+    **dict.fromkeys(("rules.yaml", "typo.yaml", "open.yaml"), "groups: {web: {}}\n"),
+    "expect.yaml": "expect: []\n",
     **{
         f"{name}.traffic": '{"project": "default", "began": 0, "ended": 1}\n'
         for name in ("shop", "monday", "sunday")

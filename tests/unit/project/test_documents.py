@@ -124,15 +124,35 @@ def test_pages_that_the_source_names_exist() -> None:
 
 def test_each_section_that_the_machines_follow_has_commands() -> None:
     """`scripts/machines` finds its commands by headings, and would skip a renamed section in silence."""
-    trials = "".join(path.read_text() for path in ROOT.glob("tests/machines/*_trials.sh"))
-    calls = re.findall(r"\bfollow (docs/\S+) '([^']+)'", trials)
-    assert calls
-    for page, patterns in calls:
-        sections = re.split(r"^(?=#+ )", (ROOT / page).read_text(), flags=re.MULTILINE)
-        for pattern in patterns.split("|"):
-            found = [section for section in sections if re.match(pattern, section.partition("\n")[0])]
+    for page, patterns in _followed("follow|walk").items():
+        for pattern in patterns:
+            found = [text for heading, text in _sections(page) if re.match(pattern, heading)]
             assert found, f"{page} has no heading {pattern}"
-            assert all("\n```sh h" in section for section in found), f"{page} has no commands in {pattern}"
+            assert all("\n```sh " in text for text in found), f"{page} has no commands in {pattern}"
+
+
+def test_the_new_user_s_pages_show_only_output_that_the_machines_compare() -> None:
+    for page, patterns in _followed("walk").items():
+        for heading, text in _sections(page):
+            is_walked = re.match("|".join(patterns), heading)
+            compared = re.findall(r"^```sh [^`]+```\n\n```text", text, re.MULTILINE) if is_walked else []
+            assert len(re.findall("```(?:text|console)", text)) == len(compared), f"{page}: {heading}"
+
+
+def _followed(functions: str) -> dict[str, list[str]]:
+    """Return the patterns of headings that the trials pass to these functions, by page."""
+    trials = "".join(path.read_text() for path in ROOT.glob("tests/machines/*_trials.sh"))
+    by_page: dict[str, list[str]] = {}
+    for page, _, patterns in re.findall(rf"""\b(?:{functions}) (docs/\S+) (['"])(.+?)\2""", trials):
+        by_page.setdefault(page, []).extend(patterns.split("|"))
+    assert by_page
+    return by_page
+
+
+def _sections(page: str) -> list[tuple[str, str]]:
+    """Return each heading of a page with its text. A comment in a block is no heading."""
+    text = _CODE.sub(lambda block: block[0].replace("\n#", "\n #"), (ROOT / page).read_text())
+    return re.findall(r"^(#+ [^\n]+)(.*?)(?=^#+ |\Z)", text, re.MULTILINE | re.DOTALL)
 
 
 def _headings(document: Path) -> set[str]:

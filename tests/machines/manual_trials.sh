@@ -1,0 +1,157 @@
+# shellcheck shell=bash
+# A new user's way through the manual. Only the pages change Plait, and they show what their commands print here.
+# The trials supply the world around it: images, visitors, a CA, a laptop and a power cut. They follow each other.
+
+all_trials() {
+    plait_is_installed
+    the_shop_is_split
+    the_shop_gets_https
+    the_shop_is_closed
+    a_laptop_reads_the_orders
+    a_blocked_connection_is_found
+    the_manager_dies
+    the_former_manager_returns
+    plait_is_upgraded
+    plait_is_removed
+    the_first_tutorial_is_followed
+    the_guides_build_on_it
+}
+
+visit() { # $1: host, $2: path; the others: options of curl
+    ip netns exec "$far" curl -fsm 10 --noproxy '*' --cacert "$place/pebble-root.crt" \
+        --resolve "shop.example.com:443:$(address_of "$1")" "https://shop.example.com$2" "${@:3}"
+}
+
+is_paid() { [[ $(visit h1 "/api/orders/$1") == *'"paid"'* ]]; }
+
+a_visitor_buys() { # at both proxies; an order passes all five services and the payment provider
+    local host order
+    for host in $hosts; do
+        within 90 "the shop answers at $host" quietly visit "$host" /api/orders/1
+        order=$(visit "$host" /api/orders -d coffee | tr -s ' ,' ' ' | cut -d ' ' -f 2)
+        within 30 "order $order is paid" is_paid "$order"
+    done
+}
+
+plait_is_installed() {
+    say "h1 runs a container already, and h2 has no Docker"
+    local host
+    offer_caddy "$hosts"
+    on h1 <<<'apt-get install docker.io >/dev/null 2>&1'
+    pull_images h1
+    on h1 <<<'docker run -d --name before nginx'
+    for host in $hosts; do cp packaging/install.sh "$place/$host/root"; done
+    walk docs/how-to/install.md '^## Install from a checkout|^## Verify it'
+    pull_images h2
+    pack_shop
+    pull_shop "$hosts"
+}
+
+the_shop_is_split() {
+    walk docs/tutorial/shop.md '^## [1-5]'
+    walk docs/how-to/compose.md '^## Move a project|^## Split it|^## Verify it'
+}
+
+the_shop_gets_https() {
+    start_pebble "$hosts"
+    OWN_VALUES=$with_pebble walk docs/how-to/https.md '^## Set up the proxy'
+    a_visitor_buys
+    walk docs/how-to/https.md '^## Verify it'
+}
+
+the_shop_is_closed() {
+    OWN_VALUES='s/--for 1h/--for 40s/' walk docs/how-to/suggest.md '^## 1' &
+    local recording=$!
+    while kill -0 $recording 2>/dev/null; do a_visitor_buys; sleep 3; done
+    wait $recording
+    walk docs/how-to/suggest.md '^## [2-4]|^## Expectations'
+    a_visitor_buys
+    refused h2 'docker exec shop-api-1 curl -sSm 3 http://198.51.100.10/' 'curl: (28)'
+}
+
+the_laptop_reads_an_order() { on_laptop 'psql "postgresql://shop:example@db/shop?connect_timeout=5" -c "table orders"' | grep tea; }
+
+a_laptop_reads_the_orders() {
+    walk docs/how-to/devices.md '^## Add a device'
+    hand_over_to_the_laptop
+    walk docs/how-to/devices.md '^## Connect the laptop|^## Reach the database|^## Verify it'
+}
+
+a_blocked_connection_is_found() {
+    local request='docker exec shop-worker-1 curl -fsSm 3 http://api:8000/api/health'
+    refused h2 "$request" 'curl: (28)'
+    walk docs/how-to/troubleshooting.md "^## A can't reach B"
+    walk docs/how-to/why.md '^## Between|^## Allow it'
+    on h2 <<<"$request"
+    walk docs/how-to/why.md '^## Close it|^## To a server|^## From the internet|^## Who'
+    refused h2 "$request" 'curl: (28)'
+}
+
+the_manager_dies() {
+    say "h1 loses its power"
+    cut_power h1
+    eventually h2 'plait status 2>&1 | grep -E "^h1 +dead"'
+    walk docs/how-to/troubleshooting.md '^## The store is unreachable'
+    ! grep 'only h1 has' "$place/output" || fail "the status denies the copy that h2 has"
+    walk docs/how-to/backup.md '^## Recover from a dead manager'
+}
+
+the_former_manager_returns() {
+    boot h1
+    eventually h1 'docker exec shop-db-1 sh -c :'
+    TOKEN=$(token_of h2) walk docs/how-to/backup.md '^### If the lost manager returns'
+    a_visitor_buys
+    on_laptop 'wg-quick down ./ana.conf'
+    OWN_VALUES='/group create/d' walk docs/how-to/devices.md '^## Add a device'
+    hand_over_to_the_laptop
+    walk docs/how-to/devices.md '^## Connect the laptop'
+    the_laptop_reads_an_order
+}
+
+plait_is_upgraded() {
+    local host before running='docker inspect -f {{.State.StartedAt}} $(docker ps -q)'
+    before=$(on_each "$hosts" "$running" | sort)
+    on_each "$hosts" 'rm plait_*.deb'
+    pack_newer_package "$place"
+    for host in $hosts; do cp "$place"/plait_*.deb "$place/$host/root"; done
+    walk docs/how-to/backup.md '^## Dump' h1 h2
+    walk docs/how-to/upgrade.md '^# Upgrade Plait' &
+    local upgrade=$!
+    while kill -0 $upgrade 2>/dev/null; do
+        is_paid 1 || fail "a request has failed during the upgrade"
+        sleep 0.5
+    done
+    wait $upgrade
+    on_each "$hosts" 'dpkg-query -W plait | grep "\.1$"'
+    [ "$(on_each "$hosts" "$running" | sort)" = "$before" ] || fail "a container was restarted"
+    a_visitor_buys
+    the_laptop_reads_an_order
+}
+
+plait_is_removed() { # h2 is the manager by now.
+    walk docs/how-to/devices.md '^## Remove it'
+    walk docs/how-to/suggest.md '^## Undo it'
+    on h2 <<<'docker exec shop-api-1 curl -fsSm 10 http://198.51.100.10/'
+    walk docs/how-to/compose.md '^## Move it back'
+    walk docs/how-to/https.md '^## Remove the proxy'
+    walk docs/how-to/uninstall.md '^# Remove a host|^## Remove the whole cluster' h1 h2
+    on h1 <<<'systemctl restart docker' # as `leave` has asked
+    say "the shop has its orders, on hosts without Plait"
+    eventually h1 'curl -fs http://localhost:8080/api/orders/1 | grep tea'
+    on_each "$hosts" '! { ip netns list; ip -br link; nft list ruleset; ls -I plait-etcd /etc /var/lib shop; } | grep -E "plait|br-int"'
+    walk docs/tutorial/shop.md '^## 6'
+}
+
+the_first_tutorial_is_followed() {
+    walk docs/tutorial/two-servers.md '^### Install Plait|^### Publish a web server|^### Verify it'
+    within 60 "a visitor is served" fetches http://192.0.2.11/large
+}
+
+the_guides_build_on_it() {
+    pull_postgres h1
+    walk docs/how-to/docker.md '^## Connect containers'
+    walk docs/how-to/security-groups.md '^## Close a database|^## Verify it|^## Undo it'
+    walk docs/how-to/load-balancer.md '^## Balance containers'
+    walk docs/tutorial/two-servers.md '^### Clean up'
+    on h1 <<<'plait status --wait 60'
+}
