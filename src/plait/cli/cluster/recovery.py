@@ -93,5 +93,9 @@ def _describe(plan: "Plan") -> None:
     )
     say(f"the copy has {len(plan.copy.records)} records{when}")
     for host in plan.recovery.lost:
-        fate = "does not answer, and is deleted" if host in plan.dead else "is shut out until it joins"
+        fate = (
+            "does not answer, and is removed from the managers"
+            if host in plan.dead
+            else "is shut out until it joins"
+        )
         say(f"the manager {host} {fate}")

@@ -153,7 +153,11 @@ async def _from_agent(context: Context, view: AgentView) -> Result[StatusFromAge
     reported = {each for host in seen.hosts if host.state.health for each in host.state.health.problems}
     hosts = tuple(replace(each, has_store=False) for each in seen.hosts)
     seen = replace(
-        seen, hosts=hosts, of_features=(), others=tuple(each for each in seen.others if each in reported)
+        seen,
+        hosts=hosts,
+        of_features=(),
+        copies=(),
+        others=tuple(each for each in seen.others if each in reported),
     )
     answer: StatusFromAgent = {
         **_answer(context, seen),
