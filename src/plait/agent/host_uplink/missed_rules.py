@@ -23,8 +23,12 @@ def missed_rules(view: View, rules: Sequence[str]) -> Iterator[Fault]:
             continue
         kind, missed = fault_kinds.RULE_ONLY_FOR_BRIDGES, list(only_for_bridges(rules, subnet.prefix))
         if view.get(RoutedSubnet, subnet.id) is None:
-            published = (each for each in view.all(Publication) if each.port in ports)
-            hidden = {each.target_port for each in published if each.target_port != each.number}
+            published = (publication for publication in view.all(Publication) if publication.port in ports)
+            hidden = {
+                publication.target_port
+                for publication in published
+                if publication.target_port != publication.number
+            }
             missed += missing_translated(rules, subnet.prefix, hidden)
             is_wanted = network.is_host_routed
             kind = fault_kinds.RULE_MISSES_OVERLAPPING if is_wanted else fault_kinds.RULE_MISSES_TRANSLATED

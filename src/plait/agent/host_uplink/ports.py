@@ -53,21 +53,21 @@ class HeldPorts:
         refused: dict[str, Refusal] = {}
         asked: dict[Listener, HostPort] = {}
         contested: dict[str, float | None] = {}
-        for port in (each for each in wanted if not each.is_bound):
+        for port in (port for port in wanted if not port.is_bound):
             if port.listener in asked:
                 refused[port.publication] = _refusal(port.listener, "a container uses it", "choose another")
-            elif (waiting := self._waits(port, now, contested)) is not None:
+            elif (waiting := self._reason_to_wait(port, now, contested)) is not None:
                 refused[port.publication] = waiting
             else:
                 asked[port.listener] = port
-        held = [each for each in wanted if each.is_bound]
+        held = [port for port in wanted if port.is_bound]
         for port, code in zip(
-            asked.values(), self._ask([each.relayed for each in asked.values()]), strict=True
+            asked.values(), self._send_to_relay([port.relayed for port in asked.values()]), strict=True
         ):
             if not code:
                 held.append(port)
                 continue
-            refused.setdefault(port.publication, self._why(port.listener, code))
+            refused.setdefault(port.publication, self._bind_refusal(port.listener, code))
             if code == errno.EADDRINUSE:
                 contested[_key(port)] = None
         if contested.keys() != self._free_since.keys():
@@ -76,33 +76,35 @@ class HeldPorts:
 
     def refusal(self, listeners: Iterable[Listener], engine: str | None = None) -> Refusal | None:
         """Return why one of these ports can't be published; None if no program but `engine` has one."""
-        ours = {(each.listener.protocol, each.listener.number) for each in self.held}
-        for each in listeners:
-            code = 0 if (each.protocol, each.number) in ours else _try(each)
-            if code == errno.EADDRINUSE and set(sockets.users(each.protocol, each.number).values()) == {
-                engine
-            }:
+        ours = {(port.listener.protocol, port.listener.number) for port in self.held}
+        for listener in listeners:
+            code = 0 if (listener.protocol, listener.number) in ours else _try_bind(listener)
+            if code == errno.EADDRINUSE and set(
+                sockets.users(listener.protocol, listener.number).values()
+            ) == {engine}:
                 continue
-            if code and (code != errno.EAFNOSUPPORT or each.address != "::"):
-                return self._why(each, code)
+            if code and (code != errno.EAFNOSUPPORT or listener.address != "::"):
+                return self._bind_refusal(listener, code)
         return None
 
     def is_alive(self) -> bool:
         """Return whether the process runs, or need not."""
-        if all(each.is_bound for each in self.held):
+        if all(port.is_bound for port in self.held):
             return True
         with suppress(OSError, ValueError):
             return ProcessId(*map(int, (self._state_dir / PID_FILE).read_text().split())).alive
         return False
 
-    def _waits(self, port: HostPort, now: float, contested: dict[str, float | None]) -> Refusal | None:
+    def _reason_to_wait(
+        self, port: HostPort, now: float, contested: dict[str, float | None]
+    ) -> Refusal | None:
         """Return why a recently used port is not taken yet, and note it in `contested` (rule 2)."""
         key = _key(port)
         if key not in self._free_since:
             return None
-        if code := _try(port.listener):
+        if code := _try_bind(port.listener):
             contested[key] = None
-            return self._why(port.listener, code)
+            return self._bind_refusal(port.listener, code)
         since = self._free_since[key] or now
         if now - since >= FREE_FOR_S:
             return None
@@ -113,12 +115,12 @@ class HeldPorts:
             f"it is published once it has been free for {FREE_FOR_S:g} s",
         )
 
-    def _why(self, listener: Listener, code: int) -> Refusal:
+    def _bind_refusal(self, listener: Listener, code: int) -> Refusal:
         if code == errno.EADDRINUSE and listener.protocol == "udp" and listener.number in self._own_ports:
             return _refusal(listener, "Plait uses it", self._own_ports[listener.number])
         return _refusal(listener, *sockets.refusal(listener.protocol, listener.number, code))
 
-    def _ask(self, ports: Sequence[relay.Port]) -> list[int]:
+    def _send_to_relay(self, ports: Sequence[relay.Port]) -> list[int]:
         """Send the process all ports, and start it if need be; return an error number for each."""
         if self._child is not None:
             self._child.poll()
@@ -129,7 +131,7 @@ class HeldPorts:
             except (FileNotFoundError, ConnectionRefusedError):
                 if not ports:
                     return []
-                if self._start(ports):
+                if self._start_relay(ports):
                     return [0] * len(ports)
                 connection.connect(str(self._control))
             connection.sendall(json.dumps(ports).encode() + b"\n")
@@ -140,7 +142,7 @@ class HeldPorts:
         errors: list[int] = json.loads(line)
         return errors
 
-    def _start(self, ports: Sequence[relay.Port]) -> bool:
+    def _start_relay(self, ports: Sequence[relay.Port]) -> bool:
         """Start the process. Return whether it has inherited all ports, so that nobody waits for it."""
         self._control.unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX) as control, ExitStack() as stack:
@@ -173,7 +175,7 @@ def _key(port: HostPort) -> str:
     return f"{port.publication} {port.listener.address}"
 
 
-def _try(listener: Listener) -> int:
+def _try_bind(listener: Listener) -> int:
     """Return the error number of an attempt to bind a port; 0 if it is free."""
     try:
         sockets.bound(*listener).close()

@@ -47,13 +47,13 @@ class EngineSocket:
 
 def _listeners(path: Path) -> set[str]:
     """Return the sockets that listen at a path, like `socket:[INODE]`."""
-    found, real = set(), os.path.realpath(path)
+    sockets, real = set(), os.path.realpath(path)
     with suppress(OSError):
         for line in (_PROC / "net/unix").read_text(errors="replace").splitlines():
             match line.split(maxsplit=7):
                 case [_, _, _, flags, _, _, inode, at] if flags == _LISTENS and os.path.realpath(at) == real:
-                    found.add(f"socket:[{inode}]")
-    return found
+                    sockets.add(f"socket:[{inode}]")
+    return sockets
 
 
 def _holders(program: str, sockets: set[str]) -> Iterator[tuple[Path, str]]:

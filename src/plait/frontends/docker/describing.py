@@ -80,10 +80,10 @@ class Describer:
         endpoints = (*routed, *others)
         if endpoints and len(endpoints) == len(container.joined) and not foreign:
             problems += _route_problems(container, has_egress=bool(routed))
-        way_out = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE
-        if endpoints and way_out in foreign and any(each.settings.published for each in members):
+        egress = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE
+        if endpoints and egress in foreign and any(member.settings.published for member in members):
             problems.append(
-                Message(f"answers the clients of {labels.PUBLISH} by {way_out!r}, in vain", "publish with -p")
+                Message(f"answers the clients of {labels.PUBLISH} by {egress!r}, in vain", "publish with -p")
             )
         if (lost := container.lost_network) and await self.networks.find(self.networks.names.get(lost, lost)):
             problems.append(
@@ -104,12 +104,18 @@ class Describer:
 
     async def _with_gateway(self, container: Inspected) -> list[EndpointSettings]:
         """Return the endpoints with a gateway. That of an internal bridge (Docker 20.10) does not count."""
-        found = [each for each in container.joined if each.gateway or each.gateway_v6]
-        foreign = {each.network_id for each in found if await self.networks.find(each.network_id) is None}
+        with_gateway = [joined for joined in container.joined if joined.gateway or joined.gateway_v6]
+        foreign = {
+            joined.network_id
+            for joined in with_gateway
+            if await self.networks.find(joined.network_id) is None
+        }
         if not foreign or await self.is_outside(container):
-            return found
-        internal = foreign.intersection(each.id for each in await self.engine.networks() if each.internal)
-        return [each for each in found if each.network_id not in internal]
+            return with_gateway
+        internal = foreign.intersection(
+            network.id for network in await self.engine.networks() if network.internal
+        )
+        return [joined for joined in with_gateway if joined.network_id not in internal]
 
     async def is_outside(self, container: Inspected) -> bool:
         """Whether a container has networks, but none of Plait's."""
@@ -128,7 +134,7 @@ class Describer:
             project=docker.project,
             network=docker.network,
             engine_network=docker.id,
-            names=tuple(_names(container, joined)),
+            names=tuple(_dns_names(container, joined)),
             options=ContainerSettings(groups=tuple(sorted(groups))),
             external=docker.external,
             unknown_filter=f"Docker keeps label {label!r} of its network to itself: {remedy}"
@@ -151,7 +157,7 @@ def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[Fault
         yield NO_DEFAULT_ROUTE(container=container.title)
 
 
-def _names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
+def _dns_names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
     """Yield the container's names in a network, without those that are no DNS names."""
     for name in dict.fromkeys((container.title, *(joined.aliases or ()), *(joined.dns_names or ()))):
         with suppress(Invalid):

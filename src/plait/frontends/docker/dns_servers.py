@@ -45,7 +45,7 @@ class DnsServers:
         """Apply the settings of a container to all its ports. Raises NotFound, StoreError."""
         ours = self._resolvers(ports)
         wanted = OtherNames.FORWARD if ours.issuperset(settings.servers) else OtherNames.REFUSE
-        reason = _loopback_server(settings, ports) or self._ndots(settings)
+        reason = _loopback_problem(settings, ports) or self._ndots_problem(settings)
         for port in ports:
             if port.other_names is not wanted:
                 await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
@@ -59,12 +59,14 @@ class DnsServers:
         """Return the addresses at which these ports reach Plait's resolver."""
         lens = Lens(self._site.engine.view)
         networks = filter(None, (lens.network(port.network) for port in ports))
-        own = (resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id))
-        return {*RESOLVERS, *filter(None, own)}
+        of_subnets = (
+            resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id)
+        )
+        return {*RESOLVERS, *filter(None, of_subnets)}
 
-    def _ndots(self, settings: DnsSettings) -> str:
+    def _ndots_problem(self, settings: DnsSettings) -> str:
         zone = self._site.config.dns_zone
-        if zone in settings.search or not any(each.startswith("ndots:") for each in settings.options):
+        if zone in settings.search or not any(option.startswith("ndots:") for option in settings.options):
             return ""
         return f"because of its option ndots: start it with '--dns-search {zone}' (Compose's dns_search)"
 
@@ -78,8 +80,8 @@ class DnsServers:
         self._report()
 
     def _report(self) -> None:
-        found = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
-        if (faults := list(dict.fromkeys(found))) != self._reported:
+        problems = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
+        if (faults := list(dict.fromkeys(problems))) != self._reported:
             self._reported = faults
             self._site.engine.components.set_problems(COMPONENT, faults)
 
@@ -88,10 +90,10 @@ class DnsServers:
         view = self._site.engine.view
         port = view.get(Port, id)
         members = () if port is None else view.members("endpoints", port.network).values()
-        return any(isinstance(each, Endpoint) and each.host != view.host for each in members)
+        return any(isinstance(endpoint, Endpoint) and endpoint.host != view.host for endpoint in members)
 
 
-def _loopback_server(settings: DnsSettings, ports: Sequence[Port]) -> str:
+def _loopback_problem(settings: DnsSettings, ports: Sequence[Port]) -> str:
     """Return the problem of a container whose queries pass no port."""
     if not settings.servers or not settings.servers[0].startswith(("127.", "::1")):
         return ""

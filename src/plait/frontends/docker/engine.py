@@ -135,8 +135,10 @@ class Container(_EngineObject, frozen=True, kw_only=True):
 
     @property
     def dns(self) -> DnsSettings:
-        of = self.host_config
-        return DnsSettings(servers=of.dns or (), options=of.dns_options or (), search=of.dns_search or ())
+        config = self.host_config
+        return DnsSettings(
+            servers=config.dns or (), options=config.dns_options or (), search=config.dns_search or ()
+        )
 
     @property
     def restarts(self) -> bool:
@@ -150,8 +152,8 @@ class Container(_EngineObject, frozen=True, kw_only=True):
 
     @property
     def exposed_tcp_ports(self) -> tuple[int, ...]:
-        numbers = (each.removesuffix("/tcp") for each in self.config.exposed_ports or ())
-        return tuple(sorted(int(each) for each in numbers if each.isdecimal()))
+        numbers = (port.removesuffix("/tcp") for port in self.config.exposed_ports or ())
+        return tuple(sorted(int(number) for number in numbers if number.isdecimal()))
 
     @property
     def joined(self) -> list[EndpointSettings]:
@@ -161,8 +163,10 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         """
         if not self.state.running:
             return []
-        found = [joined for _, joined in sorted(self.network_settings.networks.items()) if joined.endpoint_id]
-        return sorted(found, key=lambda each: (-each.gw_priority, not (each.gateway and each.gateway_v6)))
+        endpoints = [
+            joined for _, joined in sorted(self.network_settings.networks.items()) if joined.endpoint_id
+        ]
+        return sorted(endpoints, key=lambda each: (-each.gw_priority, not (each.gateway and each.gateway_v6)))
 
     @property
     def labels(self) -> dict[str, str]:
@@ -239,12 +243,12 @@ class ListedContainer(_ListedObject, frozen=True, kw_only=True):
     @property
     def title(self) -> str:
         """Its name as users write it. The other names are those of links to it, like `/client/alias`."""
-        return next((each[1:] for each in self.names or () if each.count("/") == 1), "")
+        return next((name[1:] for name in self.names or () if name.count("/") == 1), "")
 
     @property
     def endpoints(self) -> frozenset[str]:
         """The ids of its endpoints, which are new at every start."""
-        return frozenset(each.endpoint_id for each in self.networks.values() if self.state == "running")
+        return frozenset(joined.endpoint_id for joined in self.networks.values() if self.state == "running")
 
     def may_join(self, network: str, names: Mapping[str, str]) -> bool:
         """Whether Docker may be bringing it to a network: by its start, or by `docker network connect`.
@@ -252,11 +256,11 @@ class ListedContainer(_ListedObject, frozen=True, kw_only=True):
         A container that has never run knows its networks by their names alone. `names`: the ids of networks
         by these; they count only if they are recent enough to have this network.
         """
-        ids = {each.network_id for each in self.networks.values()}
+        ids = {joined.network_id for joined in self.networks.values()}
         if self.state in ("running", "paused"):
             return network not in ids
         known = names if network in names.values() else {}
-        ids |= {known.get(name, network) for name, each in self.networks.items() if not each.network_id}
+        ids |= {known.get(name, network) for name, joined in self.networks.items() if not joined.network_id}
         return network in ids or network in map(known.get, self.networks)
 
 
@@ -306,27 +310,27 @@ class DockerEngine:
         socket = EngineSocket(Path(site.config.docker_engine))
         return cls(socket.listen, socket)
 
-    async def _ask(self, method: str, target: str) -> bytes:
+    async def _request(self, method: str, target: str) -> bytes:
         return await whole(self._listen(method, target), target)
 
     async def containers(self) -> list[ListedContainer]:
         """All that there are, running or not. This question alone waits for nothing that Docker does."""
-        found = await self._ask("GET", "/containers/json?all=true")
-        return msgspec.json.decode(found, type=list[ListedContainer])
+        body = await self._request("GET", "/containers/json?all=true")
+        return msgspec.json.decode(body, type=list[ListedContainer])
 
     async def container(self, id: str) -> Container | None:
         """None: it is gone."""
         try:
-            found = await self._ask("GET", f"/containers/{quote(id)}/json")
+            body = await self._request("GET", f"/containers/{quote(id)}/json")
         except HttpError as error:
             if error.status == 404:
                 return None
             raise
-        return msgspec.json.decode(found, type=Container)
+        return msgspec.json.decode(body, type=Container)
 
     async def start(self, id: str) -> None:
         """Start a container; it may run already."""
-        await self._ask("POST", f"/containers/{quote(id)}/start")
+        await self._request("POST", f"/containers/{quote(id)}/start")
 
     async def connect(self, network: str, container: str) -> None:
         """Add a network (name or id) to a container."""
@@ -337,12 +341,12 @@ class DockerEngine:
 
     async def networks(self) -> list[ListedNetwork]:
         """All that there are, also of other drivers."""
-        return msgspec.json.decode(await self._ask("GET", "/networks"), type=list[ListedNetwork])
+        return msgspec.json.decode(await self._request("GET", "/networks"), type=list[ListedNetwork])
 
     async def swarm(self) -> str | None:
         """The id of the swarm that this host manages; None if it manages none."""
         try:
-            return msgspec.json.decode(await self._ask("GET", "/swarm"), type=_Swarm).id
+            return msgspec.json.decode(await self._request("GET", "/swarm"), type=_Swarm).id
         except HttpError as error:
             if error.status == _NO_MANAGER:
                 return None
@@ -350,12 +354,12 @@ class DockerEngine:
 
     async def services(self) -> list[ListedService]:
         """All services of the swarm that this host manages."""
-        return msgspec.json.decode(await self._ask("GET", "/services"), type=list[ListedService])
+        return msgspec.json.decode(await self._request("GET", "/services"), type=list[ListedService])
 
     async def virtual_address(self, network: str, service: str) -> str | None:
         """The address of a swarm's service in a network, "" if it has none; None: no task is known yet."""
-        found = await self._ask("GET", f"/networks/{quote(network)}?verbose=true")
-        known = (msgspec.json.decode(found, type=_InspectedNetwork).services or {}).get(service)
+        body = await self._request("GET", f"/networks/{quote(network)}?verbose=true")
+        known = (msgspec.json.decode(body, type=_InspectedNetwork).services or {}).get(service)
         return None if known is None else known.address
 
     async def events(self) -> AsyncGenerator[DockerEvent | None, None]:

@@ -133,7 +133,7 @@ class DockerNetworks:
         self._proposed = ProposedPrefixes()
         self._own = site.own
         self._own.replica.is_needed = True
-        self._own.writer.tidy = self._tidy
+        self._own.writer.tidy = self._release_network
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -143,19 +143,21 @@ class DockerNetworks:
 
     def know(self, listed: Iterable[ListedNetwork]) -> None:
         """Take over the names and labels of all networks that Docker has."""
-        self.names = {each.name: each.id for each in listed}
-        labelled = [(each.id, label) for each in listed for label in each.labels or {} if is_ours(label)]
+        self.names = {docker.name: docker.id for docker in listed}
+        labelled = [
+            (docker.id, label) for docker in listed for label in docker.labels or {} if is_ours(label)
+        ]
         self.mislabelled = {id: label for id, label in labelled if options.may_filter(label)}
         self.ignored_labels = {id: label for id, label in labelled if not options.may_filter(label)}
 
     async def get(self, id: str) -> DockerNetwork:
         """Raises NotFound, StoreError."""
-        if (found := await self.find(id)) is None:
+        if (docker := await self.find(id)) is None:
             raise NotFound(
                 f"Docker network {id[:12]!r} stands for no network of Plait's",
                 "'docker network rm' it, and create it again",
             )
-        return found
+        return docker
 
     async def find(self, id: str) -> DockerNetwork | None:
         """None: this host has no such Docker network. Raises StoreError."""
@@ -169,9 +171,9 @@ class DockerNetworks:
 
     async def with_pool(self, id: str) -> tuple[DockerNetwork, DockerPool]:
         """The Docker network that has the pool, as `get`. Raises NotFound, StoreError."""
-        found = _with_pool(id, await self.all())
-        if found is not None:
-            return found
+        match = _with_pool(id, await self.all())
+        if match is not None:
+            return match
         raise NotFound(
             f"pool {id!r} stands for no network of Plait's",
             "'docker network rm' it, and create it with both '--driver plait' and '--ipam-driver plait'",
@@ -183,8 +185,8 @@ class DockerNetworks:
         `--ipam-opt plait.network=NAME` asks for what that network has. Raises Invalid, StoreError, OSError.
         """
         refuse_range(wanted.sub_pool)
-        taken = await self._pools()
-        subnet = await self._named(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
+        taken = await self._pool_ids()
+        subnet = await self._named_subnet(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
         if wanted.pool:
             prefix = str(checks.prefix(wanted.pool))
         elif subnet is not None and not self._is_refused(subnet):
@@ -220,7 +222,7 @@ class DockerNetworks:
         if await self.find(request.network_id) is not None:
             return
         for pool in request.pools:
-            _refuse(pool)
+            _check_pool(pool)
         requested = options.read(request.driver_options)
         try:
             if not await self._own.stored() and self._own.replica.outage:
@@ -237,10 +239,10 @@ class DockerNetworks:
 
     async def _provide(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
         """In the replica this succeeds only for a network that is as requested already."""
-        pooled = [str(checks.prefix(each.pool)) for each in request.pools]
+        pooled = [str(checks.prefix(pool.pool)) for pool in request.pools]
 
         async def note(provided: ProvisionedNetwork) -> None:
-            taken = await self._pools()
+            taken = await self._pool_ids()
             of = zip(pooled, provided.subnets, strict=True)
             docker = DockerNetwork(
                 host=self._host,
@@ -305,14 +307,14 @@ class DockerNetworks:
             self._own.records.change({keys.docker(self._host, id): None})
             await self._own.stored()
 
-    async def _tidy(self, docker: DockerNetwork) -> None:
+    async def _release_network(self, docker: DockerNetwork) -> None:
         if docker.is_made:
             await retract(self._site.intent(docker.project), docker)
             await give_up(self._site.intent(docker.project), docker.network)
 
     async def lead_out(self, ids: AbstractSet[str | None]) -> bool:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""
-        dockers = {each.id: each for each in await self.all()} if ids else {}
+        dockers = {docker.id: docker for docker in await self.all()} if ids else {}
         for id in ids:
             if id is None or (docker := dockers.get(id)) is None or docker.has_docker_gateway:
                 return True
@@ -329,26 +331,26 @@ class DockerNetworks:
         self._young.clear()
         self._proposed.clear()
 
-    async def _pools(self) -> set[str]:
-        return {pool.id for each in await self.all() for pool in each.pools}
+    async def _pool_ids(self) -> set[str]:
+        return {pool.id for docker in await self.all() for pool in docker.pools}
 
-    async def _named(self, requested: NetworkOptions, *, version: int) -> Subnet | None:
+    async def _named_subnet(self, requested: NetworkOptions, *, version: int) -> Subnet | None:
         """The first subnet of that family of the network that is named, if there is one."""
         if requested.network is None:
             return None
         try:
             source = self._own if self._own.replica.outage else self._site
-            found = await source.intent(requested.project).subnets.list(requested.network)
+            subnets = await source.intent(requested.project).subnets.list(requested.network)
         except NotFound:
             return None
-        return next((each for each in found if each.version == version), None)
+        return next((subnet for subnet in subnets if subnet.version == version), None)
 
 
 def _with_pool(id: str, dockers: Iterable[DockerNetwork]) -> tuple[DockerNetwork, DockerPool] | None:
-    return next(((each, pool) for each in dockers for pool in each.pools if pool.id == id), None)
+    return next(((docker, pool) for docker in dockers for pool in docker.pools if pool.id == id), None)
 
 
-def _refuse(pool: Pool) -> None:
+def _check_pool(pool: Pool) -> None:
     """Raises Invalid for a pool that would not do on several hosts."""
     if pool.address_space == DOCKERS_OWN:
         raise Invalid(

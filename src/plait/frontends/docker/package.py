@@ -28,9 +28,9 @@ def write_package(folder: Path, socket: Path) -> None:
     root = folder / "rootfs"
     try:
         root.mkdir(parents=True)
-        for place, source in busybox().items():
-            (root / place).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(source, root / place)
+        for path, source in busybox().items():
+            (root / path).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(source, root / path)
         for command in ("sh", "ln", "sleep"):
             (root / "bin" / command).symlink_to("busybox")
         (folder / "config.json").write_text(json.dumps(_configuration(socket), indent=4))

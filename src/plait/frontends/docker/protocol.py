@@ -30,11 +30,11 @@ _ALONE = {"id": "ID", "ip": "IP", "v6": "V6"}
 """Words that Docker writes in capitals."""
 
 
-def _name(field: str) -> str:
+def _docker_field_name(field: str) -> str:
     return "".join(_ALONE.get(word, word.capitalize()) for word in field.split("_"))
 
 
-class Message(msgspec.Struct, frozen=True, kw_only=True, rename=_name):
+class Message(msgspec.Struct, frozen=True, kw_only=True, rename=_docker_field_name):
     """Fields are called as in Docker: `pool_id` is PoolID."""
 
 
@@ -84,12 +84,12 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     @property
     def pools(self) -> list[Pool]:
         """Those of both families that name their addresses."""
-        return [each for each in (*(self.v4 or ()), *(self.v6 or ())) if each.pool]
+        return [pool for pool in (*(self.v4 or ()), *(self.v6 or ())) if pool.pool]
 
     @property
     def driver_options(self) -> dict[str, Any]:
         """Options of the network's creation (`-o`)."""
-        return _table((self.options or {}).get(GENERIC))
+        return _dict_or_empty((self.options or {}).get(GENERIC))
 
     @property
     def is_internal(self) -> bool:
@@ -170,7 +170,7 @@ def decode(kind: type[M], call: str, body: bytes) -> M:
         raise Invalid(f"call {call} can't be read ({error})", "is this Docker?") from None
 
 
-def _table(value: object) -> dict[str, Any]:
+def _dict_or_empty(value: object) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 

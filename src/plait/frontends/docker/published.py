@@ -37,7 +37,7 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
         return
     await unpublish(site, docker, port)
     outside = await outside_of(site, docker.project, docker.network, docker.external)
-    wanted = [_numbers(docker, binding) for binding in bindings]
+    wanted = [_candidate_ports(docker, binding) for binding in bindings]
     await publish_here(site, port, [numbers[0] for numbers in wanted if len(numbers) == 1], outside)
     for numbers in wanted:
         if len(numbers) > 1:
@@ -47,7 +47,9 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
 async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
     """Unpublish the ports. Raises StoreError."""
     published = (await uses_of(site.own.records, port.id)).publications
-    await site.own.intent(docker.project).published.unpublish_all([each.id for each in published])
+    await site.own.intent(docker.project).published.unpublish_all(
+        [publication.id for publication in published]
+    )
 
 
 async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
@@ -56,7 +58,7 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     Docker names a container's ports with each of its endpoints, and names no container. So a port that is
     forwarded into another network may be this container's own.
     """
-    choices = [_numbers(docker, binding) for binding in bindings]
+    choices = [_candidate_ports(docker, binding) for binding in bindings]
     wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
     if not wanted or docker.is_internal or docker.has_docker_gateway:
         return
@@ -74,12 +76,18 @@ async def _refuse_published(site: Site, docker: DockerNetwork, external: str, nu
     """Raises Taken if a port is forwarded to another container of the network, or to a service."""
     records = site.own.records
     claims = records.values(keys.published_prefix(external, number.protocol, number.number)).values()
-    for each in filter(None, (records.find(Publication, keys.publication(id.decode())) for id in claims)):
-        is_here = each.floating is None and each.host in (None, site.config.host)
-        is_others = each.port_network in (None, docker.network)
-        overlaps = any(one.overlaps(other) for one in each.listeners for other in number.listeners)
+    for publication in filter(
+        None, (records.find(Publication, keys.publication(id.decode())) for id in claims)
+    ):
+        is_here = publication.floating is None and publication.host in (None, site.config.host)
+        is_others = publication.port_network in (None, docker.network)
+        overlaps = any(
+            listener.overlaps(other) for listener in publication.listeners for other in number.listeners
+        )
         if is_here and is_others and overlaps:
-            holder = await describe_port(site.own.records, (each.port or each.service or "").encode())
+            holder = await describe_port(
+                site.own.records, (publication.port or publication.service or "").encode()
+            )
             raise Taken(
                 f"port {number.number}/{number.protocol} is published at this host already, for {holder}",
                 "choose another number, or stop that container",
@@ -97,7 +105,7 @@ async def _publish_one(site: Site, port: Port, numbers: Sequence[PortNumber], ou
                 raise
 
 
-def _numbers(docker: DockerNetwork, binding: PortBinding) -> list[PortNumber]:
+def _candidate_ports(docker: DockerNetwork, binding: PortBinding) -> list[PortNumber]:
     """Return the ports of the host that would do for a binding, of which it takes one. Raises Invalid."""
     protocol = _PROTOCOLS.get(binding.proto)
     if protocol is None:

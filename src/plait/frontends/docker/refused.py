@@ -66,7 +66,9 @@ class RefusedContainers:
                 self._has_news.clear()
                 try:
                     listed = await self._engine.containers() if is_new else ()
-                    for id in self._refused.union(each.id for each in listed if each.state != "running"):
+                    for id in self._refused.union(
+                        container.id for container in listed if container.state != "running"
+                    ):
                         await self._check(id)
                 except (OSError, HttpError, msgspec.DecodeError):
                     self._has_news.set()

@@ -77,16 +77,16 @@ class ServiceLabels:
             # The store first: a manager that has written since then makes this plan fail.
             items = (await self._store.get([key, keys.UNREAD_SERVICE_LABELS])).items
             item, unread = items.get(key), items.get(keys.UNREAD_SERVICE_LABELS)
-            found = {
+            by_service = {
                 service.id: ours
                 for service in await self._engine.services()
                 if (ours := {name: value for name, value in service.labels.items() if labels.is_ours(name)})
             }
             conditions: list[Compare] = []
             writes: list[Write] = []
-            if found != (msgspec.json.decode(item.value, type=_Record) if item is not None else {}):
+            if by_service != (msgspec.json.decode(item.value, type=_Record) if item is not None else {}):
                 conditions.append(KeyAt(key, ABSENT if item is None else item.revision))
-                writes.append(Put(key, msgspec.json.encode(found)) if found else Delete(key))
+                writes.append(Put(key, msgspec.json.encode(by_service)) if by_service else Delete(key))
             if unread is not None:
                 conditions.append(KeyAt(keys.UNREAD_SERVICE_LABELS, unread.revision))
                 writes.append(Delete(keys.UNREAD_SERVICE_LABELS))
@@ -109,6 +109,6 @@ class ServiceLabels:
             return {}
         items = (await self._store.snapshot(keys.SERVICE_LABELS)).items
         for item in items.values():
-            if (found := msgspec.json.decode(item.value, type=_Record).get(service)) is not None:
-                return found
+            if (stored := msgspec.json.decode(item.value, type=_Record).get(service)) is not None:
+                return stored
         return None if keys.UNREAD_SERVICE_LABELS in items else {}

@@ -57,12 +57,16 @@ class StartingContainers:
                 listed = await self._listing.after_now()
         except _TROUBLE:
             return None
-        found = [
-            each for each in listed if each.may_join(network, names) and not self._is_elsewhere(each, sandbox)
+        candidates = [
+            container
+            for container in listed
+            if container.may_join(network, names) and not self._is_elsewhere(container, sandbox)
         ]
         return (
-            await self._locked(found, partial(_traits, facts=facts, by_networks=by_networks), sandbox)
-            or found
+            await self._locked_candidates(
+                candidates, partial(_traits, facts=facts, by_networks=by_networks), sandbox
+            )
+            or candidates
         )
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
@@ -77,18 +81,26 @@ class StartingContainers:
             return each.title if each.title in titles else ""
 
         # The last are inspected first: if all of these return, the others need no inspection.
-        found = sorted((each for each in listed if each.may_join(network, names)), key=title)
-        return set(map(title, await self._locked(found, title))) - {""}
+        candidates = sorted(
+            (container for container in listed if container.may_join(network, names)), key=title
+        )
+        return set(map(title, await self._locked_candidates(candidates, title))) - {""}
 
-    async def _locked(
-        self, found: Sequence[ListedContainer], traits: Callable[[ListedContainer], object], sandbox: str = ""
+    async def _locked_candidates(
+        self,
+        candidates: Sequence[ListedContainer],
+        traits: Callable[[ListedContainer], object],
+        sandbox: str = "",
     ) -> list[ListedContainer]:
         """Return the candidates that Docker may have locked, as soon as these are all alike.
 
         Calls that run together share their inspections. The answer to one from before this call may have
         been under way when Docker took the lock. So it rules out only a container that still runs as it did.
         """
-        remaining, waiting = {each.id: each for each in found}, [each.id for each in found]
+        remaining, waiting = (
+            {container.id: container for container in candidates},
+            [container.id for container in candidates],
+        )
         earlier = set(self._inspections.values())
         asked: dict[asyncio.Task[bool], str] = {}
         outdated: list[str] = []
@@ -112,8 +124,10 @@ class StartingContainers:
                 break
             for task in done:
                 id = asked.pop(task)
-                endpoints, own = self._sandboxes.get(id, ((), ""))
-                if task in earlier and (own == sandbox or not any(map(self.has_endpoint, endpoints))):
+                endpoints, known_sandbox = self._sandboxes.get(id, ((), ""))
+                if task in earlier and (
+                    known_sandbox == sandbox or not any(map(self.has_endpoint, endpoints))
+                ):
                     outdated.append(id)
                 elif task.result():
                     del remaining[id]
@@ -137,7 +151,7 @@ class StartingContainers:
     def note(self, container: Container | None) -> None:
         """Remember the network namespace of an inspected container, so that it needs no other inspection."""
         if container is not None and container.joined:
-            endpoints = frozenset(each.endpoint_id for each in container.joined)
+            endpoints = frozenset(joined.endpoint_id for joined in container.joined)
             self._sandboxes[container.id] = endpoints, container.network_settings.sandbox_key
 
     def forget(self, id: str) -> None:
@@ -145,14 +159,16 @@ class StartingContainers:
         self._sandboxes.pop(id, None)
 
     def _is_elsewhere(self, container: ListedContainer, sandbox: str) -> bool:
-        endpoints, own = self._sandboxes.get(container.id, (None, ""))
-        return endpoints == container.endpoints and own != sandbox
+        endpoints, known_sandbox = self._sandboxes.get(container.id, (None, ""))
+        return endpoints == container.endpoints and known_sandbox != sandbox
 
 
 def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: bool) -> object:
     """Return all of a candidate that the plugin's answer depends on."""
     ours = {
-        each for each in (container.labels or {}).items() if labels.is_ours(each[0]) or each[0] == SERVICE_ID
+        label
+        for label in (container.labels or {}).items()
+        if labels.is_ours(label[0]) or label[0] == SERVICE_ID
     }
     named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.title)))
     return (
@@ -171,10 +187,10 @@ def other_networks(
     """
     if starting is None:
         return frozenset((None,))
-    stopped = [each for each in starting if each.state != "running"]
-    found = {
+    stopped = [container for container in starting if container.state != "running"]
+    ids = {
         joined.network_id or names.get(name)
-        for each in stopped or starting
-        for name, joined in each.networks.items()
+        for container in stopped or starting
+        for name, joined in container.networks.items()
     }
-    return frozenset(found - {network})
+    return frozenset(ids - {network})

@@ -166,10 +166,12 @@ async def check(site: Site, request: NetworkRequest) -> None:
     if requested.network is None:
         return
     try:
-        there = [each.prefix for each in await site.intent(requested.project).subnets.list(requested.network)]
+        there = [
+            subnet.prefix for subnet in await site.intent(requested.project).subnets.list(requested.network)
+        ]
     except NotFound:
         return
-    missing = [each.pool for each in request.pools if each.pool not in there]
+    missing = [pool.pool for pool in request.pools if pool.pool not in there]
     if there and missing:
         raise IntentError(
             f"network {requested.network!r} has the subnet {', '.join(there)}, not {missing[0]}",
@@ -268,9 +270,9 @@ async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings,
 
 async def note_service(site: Site, docker: DockerNetwork, service: Service) -> None:
     """Have the service removed when the swarm releases its address. Raises StoreError."""
-    of = {pool.subnet: pool.prefix for pool in docker.pools}
+    prefixes = {pool.subnet: pool.prefix for pool in docker.pools}
     for fixed in service.addresses:
-        await note(site.store, of[fixed.subnet], fixed.address, service)
+        await note(site.store, prefixes[fixed.subnet], fixed.address, service)
 
 
 async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> Service:

@@ -62,12 +62,12 @@ def port_of(site: Site, endpoint: ContainerEndpoint) -> Port:
 def declared_backends(site: Site, plan: ContainerPlan) -> dict[str, Backend]:
     """Return the backends that labels have given a container's ports, by their keys."""
     records = site.own.records
-    found = {
+    by_key = {
         (key := keys.backend(service, port.endpoint.port)): records.find(Backend, key)
         for port in plan.ports
         for service in records.values(keys.used.prefix(port.endpoint.port, Service.kind))
     }
-    return {key: backend for key, backend in found.items() if backend and backend.declared}
+    return {key: backend for key, backend in by_key.items() if backend and backend.declared}
 
 
 def pending_backends(site: Site, plan: ContainerPlan) -> dict[str, Pending]:
@@ -81,7 +81,7 @@ async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
     wanted: dict[str, Backend] = {}
     unknown = []
     for asked in plan.backends:
-        for settings, endpoints in _services(asked):
+        for settings, endpoints in _services_to_join(asked):
             readiness = asked.member.readiness or Readiness.UNREADY
             declared = Declaration(ports=settings.ports, health=settings.health, readiness=readiness)
             backend = await _backend_in(site, settings.service or "", endpoints)
@@ -89,17 +89,21 @@ async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
                 unknown.append(settings.service or "")
             elif all(other.service != backend.service for other in wanted.values()):
                 wanted[keys.backend(backend.service, backend.key)] = replace(backend, declared=declared)
-    differing = {key: each for key, each in wanted.items() if _essence(before.get(key)) != _essence(each)}
+    differing = {
+        key: each for key, each in wanted.items() if _comparable(before.get(key)) != _comparable(each)
+    }
     site.own.records.change({**dict.fromkeys(before.keys() - wanted.keys()), **differing})
     return unknown
 
 
-def _essence(backend: Backend | None) -> object:
+def _comparable(backend: Backend | None) -> object:
     declared = None if backend is None else backend.declared
     return declared and (declared.ports, declared.health, declared.readiness)
 
 
-def _services(asked: BackendPlan) -> Iterator[tuple[ContainerSettings, tuple[ContainerEndpoint, ...]]]:
+def _services_to_join(
+    asked: BackendPlan,
+) -> Iterator[tuple[ContainerSettings, tuple[ContainerEndpoint, ...]]]:
     """Yield each service to join, with the endpoints one of which joins it."""
     if asked.settings.service is not None:
         yield from ((asked.settings, (endpoint,)) for endpoint in asked.endpoints)
@@ -113,15 +117,15 @@ def _services(asked: BackendPlan) -> Iterator[tuple[ContainerSettings, tuple[Con
 
 async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint, ...]) -> Backend | None:
     """Return a backend of the service of that name, in the service's own network if possible."""
-    found: list[Backend] = []
+    backends: list[Backend] = []
     for endpoint in endpoints if name else ():
         with suppress(IntentError, Invalid):
             port = port_of(site, endpoint)
             if (service := await serving.find_service(site.own.intent(port.project), port, name)) is not None:
-                found.append(backend_spec.at_port(service, port, 0))
+                backends.append(backend_spec.at_port(service, port, 0))
                 if service.network == port.network:
-                    return found[-1]
-    return next(iter(found), None)
+                    return backends[-1]
+    return next(iter(backends), None)
 
 
 class StoredBackends:
@@ -140,7 +144,9 @@ class StoredBackends:
             for endpoint in asked.endpoints if asked.settings.service is not None else ():
                 published = asked.settings.published if endpoint == asked.endpoints[0] else ()
                 with self.refusals.noted(asked.member):
-                    await self._join(asked.member, endpoint, replace(asked.settings, published=published))
+                    await self._join_service(
+                        asked.member, endpoint, replace(asked.settings, published=published)
+                    )
             with self.refusals.noted(asked.member):
                 await self._apply_features(asked)
         for endpoint in (port.endpoint for port in plan.ports):
@@ -156,17 +162,21 @@ class StoredBackends:
     async def _apply_features(self, asked: BackendPlan) -> None:
         """Apply the labels of features, in the project of the first endpoint."""
         project = asked.endpoints[0].project
-        own = {port_of(self._site, each): each for each in asked.endpoints if each.project == project}
+        by_port = {
+            port_of(self._site, endpoint): endpoint
+            for endpoint in asked.endpoints
+            if endpoint.project == project
+        }
 
         async def join(port: Port, settings: ContainerSettings) -> Service:
-            return await self._join(asked.member, own[port], settings)
+            return await self._join_service(asked.member, by_port[port], settings)
 
         for name, text in asked.settings.of_features:
             await labels.feature_label(name).apply(
-                self._site.intent(project), text, asked.settings, [*own], join
+                self._site.intent(project), text, asked.settings, [*by_port], join
             )
 
-    async def _join(
+    async def _join_service(
         self, member: Member, endpoint: ContainerEndpoint, settings: ContainerSettings
     ) -> Service:
         port = port_of(self._site, endpoint)
@@ -174,16 +184,16 @@ class StoredBackends:
             service = await self._tasks.labelled(endpoint, port, settings)
         else:
             service = await serving.service_for(self._site.intent(port.project), port, settings)
-        await self._serve(member, endpoint, service, settings)
+        await self._add_backend(member, endpoint, service, settings)
         return service
 
     async def _join_virtual(self, task: Member, endpoint: ContainerEndpoint) -> None:
         if task.swarm_service is not None and self._tasks is not None:
             service = await self._tasks.virtual(endpoint, port_of(self._site, endpoint), task)
             if service is not None:
-                await self._serve(task, endpoint, service, task.swarm_service)
+                await self._add_backend(task, endpoint, service, task.swarm_service)
 
-    async def _serve(
+    async def _add_backend(
         self, member: Member, endpoint: ContainerEndpoint, service: Service, settings: ContainerSettings
     ) -> None:
         if (member.id, service.id) in self.joined:

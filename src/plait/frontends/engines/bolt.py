@@ -34,10 +34,10 @@ def read(file: bytes | mmap.mmap, *path: bytes) -> bytes | None:
         try:
             page_size, bucket = _root(data)
             for step, name in enumerate(path, 1):
-                found = _find(data, page_size, bucket, name)
-                if found is None or found[0] != (step < len(path)):
+                entry = _find(data, page_size, bucket, name)
+                if entry is None or entry[0] != (step < len(path)):
                     return None
-                bucket = found[1]
+                bucket = entry[1]
         except struct.error:
             raise CorruptDatabase("a page is cut off") from None
     return bucket
@@ -45,16 +45,16 @@ def read(file: bytes | mmap.mmap, *path: bytes) -> bytes | None:
 
 def _root(data: memoryview) -> tuple[int, bytes]:
     """Return the database page size and the root bucket of the last transaction that was written whole."""
-    newest, found = -1, None
+    newest, root = -1, None
     for at in (_HEADER.size, mmap.PAGESIZE + _HEADER.size):
         meta = bytes(data[at : at + _META.size])
         magic, _, page_size, *_, transaction = _META.unpack(meta)
         (checksum,) = _CHECKSUM.unpack_from(data, at + _META.size)
         if magic == _MAGIC and checksum == _fnv(meta) and transaction > newest:
-            newest, found = transaction, (page_size, meta[_ROOT_AT : _ROOT_AT + _BUCKET.size])
-    if found is None:
+            newest, root = transaction, (page_size, meta[_ROOT_AT : _ROOT_AT + _BUCKET.size])
+    if root is None:
         raise CorruptDatabase("it is no bolt database")
-    return found
+    return root
 
 
 def _find(data: memoryview, page_size: int, bucket: bytes, key: bytes) -> tuple[bool, bytes] | None:

@@ -89,8 +89,8 @@ class NetworkFacts(msgspec.Struct, frozen=True):
     def group_id(self, ref: str) -> str:
         """Return the id of the group with this id, name or title. Raises NotFound."""
         for field in ("id", "name", "title"):
-            if len(found := [group.id for group in self.groups if getattr(group, field) == ref]) == 1:
-                return found[0]
+            if len(ids := [group.id for group in self.groups if getattr(group, field) == ref]) == 1:
+                return ids[0]
         raise not_found(Group, self.project, ref)
 
     def groups_asked(self, settings: ContainerSettings) -> set[str]:
@@ -156,7 +156,7 @@ def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> Containe
     """Return the names, groups, backends, published ports and problems of a container."""
     owner, endpoints = container.members[0], container.endpoints
     problems = [problem_of(member, text) for member in container.members for text in member.problems]
-    ports = [_filtered(container, endpoint, networks[endpoint.network], problems) for endpoint in endpoints]
+    ports = [_plan_port(container, endpoint, networks[endpoint.network], problems) for endpoint in endpoints]
     asked = [BackendPlan(member, member.settings, endpoints) for member in container.members]
     asked += (BackendPlan(owner, endpoint.options, (endpoint,)) for endpoint in endpoints)
     is_open = bool(ports) and not any(port.is_closed for port in ports)
@@ -187,7 +187,7 @@ def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSet
     return tuple(name for name in names if name.lower() not in taken)
 
 
-def _filtered(
+def _plan_port(
     container: Container, endpoint: ContainerEndpoint, network: NetworkFacts, problems: list[str]
 ) -> PortPlan:
     """Return a port's names and groups. If it is closed, `problems` gets the reason."""
@@ -209,5 +209,7 @@ def _filtered(
         groups=frozenset(labelled | network.groups_naming(container.workload)),
         labelled=frozenset(labelled),
         is_closed=bool(reason),
-        routes=frozenset(each for member in (options, *container.members) for each in member.settings.routes),
+        routes=frozenset(
+            prefix for member in (options, *container.members) for prefix in member.settings.routes
+        ),
     )

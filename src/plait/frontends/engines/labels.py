@@ -33,9 +33,11 @@ SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 ROUTES = "plait.routes"
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
-OF_FEATURES = {each.label: each.name for each in features.FEATURES if each.label}
+OF_FEATURES = {feature.label: feature.name for feature in features.FEATURES if feature.label}
 OPTIONS = {
-    f"{each.label}.{option}": each.label for each in features.FEATURES for option in each.label_options
+    f"{feature.label}.{option}": feature.label
+    for feature in features.FEATURES
+    for option in feature.label_options
 }
 ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
@@ -98,8 +100,10 @@ def workload_of(labels: Mapping[str, str], name: str = "") -> str | None:
     An image that Compose has built passes its project and service on to any container, so these two labels
     count only beside one that Compose sets on its own containers.
     """
-    is_composed = any(_COMPOSE + each in labels for each in ("config-hash", "container-number"))
-    of_compose = "/".join(labels.get(_COMPOSE + each, "") for each in ("project", "service") if is_composed)
+    is_composed = any(_COMPOSE + suffix in labels for suffix in ("config-hash", "container-number"))
+    of_compose = "/".join(
+        labels.get(_COMPOSE + suffix, "") for suffix in ("project", "service") if is_composed
+    )
     return next(filter(checks.is_workload, (of_compose, labels.get(SWARM_SERVICE, ""), name)), None)
 
 
@@ -150,16 +154,16 @@ def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:
     Raises Invalid, also for a label that is unknown, or names no group: a variable may have been empty.
     """
     refuse_unknown(filter(is_ours, labels))
-    named = {label: _listed(labels[label]) for label in GROUPS if label in labels}
+    named = {label: _split_list(labels[label]) for label in GROUPS if label in labels}
     for label, groups in named.items():
         if not groups:
             raise Invalid(f"label {label} is empty", "name a security group, or leave it out")
-    return tuple(checks.name(each, "group") for groups in named.values() for each in groups)
+    return tuple(checks.name(group, "group") for groups in named.values() for group in groups)
 
 
 def read_domains(*labels: Mapping[str, str]) -> frozenset[Destination]:
     """Return the destinations that a container may reach. Raises Invalid, also for an empty label."""
-    named = [(label, _listed(each[label])) for each in labels for label in DOMAINS if label in each]
+    named = [(label, _split_list(each[label])) for each in labels for label in DOMAINS if label in each]
     for label, texts in named:
         if not texts:
             raise Invalid(f"label {label} is empty", "name a domain like example.com:443, or leave it out")
@@ -178,12 +182,12 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
         health: HealthCheckChange | None = parse_health(labels[HEALTH]) if HEALTH in labels else None
         return ContainerSettings(
             service=checks.domain(service) if service else None,
-            ports=tuple(parse_port(each) for each in _listed(ports)),
+            ports=tuple(parse_port(item) for item in _split_list(ports)),
             health=None if health is None else health.of(None),
             groups=groups,
             domains=read_domains(labels),
-            published=tuple(parse_number(each) for each in _listed(labels.get(PUBLISH, ""))),
-            routes=_routes(labels[ROUTES]) if ROUTES in labels else (),
+            published=tuple(parse_number(item) for item in _split_list(labels.get(PUBLISH, ""))),
+            routes=_read_routes(labels[ROUTES]) if ROUTES in labels else (),
             of_features=tuple((name, labels[name]) for name in OF_FEATURES if name in labels),
             options=tuple((name, labels[name]) for name in OPTIONS if name in labels),
         )
@@ -191,14 +195,14 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
         raise Invalid(f"labels can't be followed: {error}") from None
 
 
-def _routes(text: str) -> tuple[str, ...]:
-    if not _listed(text):
+def _read_routes(text: str) -> tuple[str, ...]:
+    if not _split_list(text):
         raise Invalid(f"label {ROUTES} is empty", "name prefixes like 10.8.0.0/24, or 0.0.0.0/0 for all")
-    return tuple(str(checks.prefix(each)) for each in _listed(text))
+    return tuple(str(checks.prefix(item)) for item in _split_list(text))
 
 
-def _listed(text: str) -> list[str]:
-    return [each.strip() for each in text.split(",") if each.strip()]
+def _split_list(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",") if item.strip()]
 
 
 def remedy_for_key(key: str, known: Collection[str]) -> str:

@@ -79,7 +79,7 @@ def _transport(text: str) -> TransportChoice:
 
 
 def _names(text: str) -> tuple[str, ...]:
-    return tuple(checks.name(each.strip(), "group") for each in text.split(","))
+    return tuple(checks.name(name.strip(), "group") for name in text.split(","))
 
 
 def _named(kind: str) -> Callable[[str], str]:
@@ -160,7 +160,7 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
                 raise Invalid(f"unknown network option {name!r}", f"did you mean {meant[0]}?")
             continue
         if name not in _OPTIONS:
-            known = [each for each in _OPTIONS if not each.startswith(_DOCKERS)]
+            known = [option for option in _OPTIONS if not option.startswith(_DOCKERS)]
             raise Invalid(f"unknown network option {name!r}", remedy_for_key(name, known))
         field, parse = _OPTIONS[name]
         try:

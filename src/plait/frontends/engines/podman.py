@@ -55,24 +55,24 @@ class PodmanLabels:
         """
         folders = storage_folders(self._site.config.podman_storage)
         problem = None
-        found: Mapping[str, str] | None = None
+        stored: Mapping[str, str] | None = None
         try:
-            found = await to_its_end(lambda: _find_labels(folders, container))
-            if found is None:
+            stored = await to_its_end(lambda: _find_labels(folders, container))
+            if stored is None:
                 problem = f"podman's database in {' or '.join(map(str, folders))} does not have it"
         except (OSError, sqlite3.Error, bolt.CorruptDatabase, msgspec.DecodeError) as error:
             problem = str(error)
-        self._note(problem)
-        if found is None:
+        self._report_problem(problem)
+        if stored is None:
             raise Invalid(f"the labels of container {container[:12]} can't be read: {problem}. {_WAY_OUT}")
-        settings = labels.read(found)
-        for ignored in labels.without_effect(found):
+        settings = labels.read(stored)
+        for ignored in labels.without_effect(stored):
             raise Invalid(ignored)
         if self._site.engine.view.members("ports of namespace", namespace):
             settings = ContainerSettings(groups=settings.groups, domains=settings.domains)
-        return msgspec.structs.replace(settings, workload=labels.workload_of(found))
+        return msgspec.structs.replace(settings, workload=labels.workload_of(stored))
 
-    def _note(self, problem: str | None) -> None:
+    def _report_problem(self, problem: str | None) -> None:
         """Show in the host's status that labels can't be read."""
         if problem == self._problem:
             return
@@ -100,8 +100,8 @@ def storage_folders(option: Path, configurations: Sequence[Path] = _CONFIGURATIO
 
 def _find_labels(folders: Iterable[Path], container: str) -> Mapping[str, str] | None:
     """Raises as `labels_of`."""
-    found = (labels_of(folder, container) for folder in folders)
-    return next((each for each in found if each is not None), None)
+    by_folder = (labels_of(folder, container) for folder in folders)
+    return next((stored for stored in by_folder if stored is not None), None)
 
 
 def labels_of(storage: Path, container: str) -> Mapping[str, str] | None:
@@ -110,8 +110,8 @@ def labels_of(storage: Path, container: str) -> Mapping[str, str] | None:
     Raises OSError, sqlite3.Error, Damaged, DecodeError.
     """
     for name, read in ((_SQLITE, _in_sqlite), (_BOLT, _in_bolt)):
-        if (path := storage / name).exists() and (found := read(path, container)) is not None:
-            return msgspec.json.decode(found, type=_Config).labels or {}
+        if (path := storage / name).exists() and (stored := read(path, container)) is not None:
+            return msgspec.json.decode(stored, type=_Config).labels or {}
     return None
 
 

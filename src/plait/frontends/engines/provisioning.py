@@ -112,20 +112,20 @@ async def _provide(
     is_internal: bool,
     keep: Keep,
 ) -> ProvisionedNetwork:
-    prefixes = [each.prefix for each in asked]
+    prefixes = [request.prefix for request in asked]
     network, is_new = await network_for(intent, name, options, prefixes, is_internal=is_internal)
     try:
-        subnets = [await subnet_for(intent, network, options, each, is_new=is_new) for each in asked]
+        subnets = [await subnet_for(intent, network, options, request, is_new=is_new) for request in asked]
         outside = await route(intent, network, options, is_new=is_new)
         if is_internal:
             await keep_in(intent, network)
-        groups = [await intent.groups.get(each) for each in options.groups]
+        groups = [await intent.groups.get(group) for group in options.groups]
         provided = ProvisionedNetwork(
             network=network,
             is_new=is_new,
             subnets=tuple(subnets),
             external=outside,
-            groups=tuple(sorted(each.id for each in groups)),
+            groups=tuple(sorted(group.id for group in groups)),
         )
         await keep(provided)
     except BaseException:
@@ -209,30 +209,30 @@ async def subnet_for(
     Raises IntentError if there can't be one, and Stale if it differs: its maker may not be ready.
     """
     prefix = checks.prefix(asked.prefix)
-    there = [each for each in await intent.subnets.list(network.id) if each.version == prefix.version]
-    found = next((each for each in there if each.prefix == str(prefix)), None)
-    if found is None and there:
+    there = [subnet for subnet in await intent.subnets.list(network.id) if subnet.version == prefix.version]
+    subnet = next((subnet for subnet in there if subnet.prefix == str(prefix)), None)
+    if subnet is None and there:
         if not asked.is_chosen:
-            has = ", ".join(each.prefix for each in there)
+            has = ", ".join(subnet.prefix for subnet in there)
             raise IntentError(
                 f"network {network.name!r} has the subnet {has}, not {prefix}",
                 "give that by --subnet, or none",
             )
-        found, asked = there[0], SubnetRequest(there[0].prefix)
-        prefix = checks.prefix(found.prefix)
-    if found is None:
-        found, is_new = await intent.subnets.create(network.id, str(prefix)), True
+        subnet, asked = there[0], SubnetRequest(there[0].prefix)
+        prefix = checks.prefix(subnet.prefix)
+    if subnet is None:
+        subnet, is_new = await intent.subnets.create(network.id, str(prefix)), True
     gateway = asked.gateway
     if gateway in ("", addresses.default_gateway(prefix)):
-        gateway = found.gateway or ""
-    domain = options.domain or found.domain
-    if (domain, gateway) == (found.domain, found.gateway or ""):
-        return found
+        gateway = subnet.gateway or ""
+    domain = options.domain or subnet.domain
+    if (domain, gateway) == (subnet.domain, subnet.gateway or ""):
+        return subnet
     if is_new:
-        return await intent.subnets.set(found.id, domain=domain, gateway=gateway or None)
+        return await intent.subnets.set(subnet.id, domain=domain, gateway=gateway or None)
     raise Stale(
-        f"subnet {prefix} of network {network.name!r} is there already, its gateway is {found.gateway} "
-        f"and its domain {found.domain}",
+        f"subnet {prefix} of network {network.name!r} is there already, its gateway is {subnet.gateway} "
+        f"and its domain {subnet.domain}",
         "leave out --gateway and plait.domain, or change them by 'plait subnet set'",
     )
 
@@ -240,7 +240,7 @@ async def subnet_for(
 async def give_up(intent: Intent, id: str) -> None:
     """Remove a network with its services and its own router, unless it is still in use."""
     docked, ports = await intent.store.snapshots([keys.docked.prefix(id), keys.port.prefix(id)])
-    if docked.items or not all(decode(Port, each.value).is_auxiliary for each in ports.items.values()):
+    if docked.items or not all(decode(Port, item.value).is_auxiliary for item in ports.items.values()):
         return
     with suppress(InUse, NotFound):
         network = await intent.networks.get(id)
@@ -248,7 +248,7 @@ async def give_up(intent: Intent, id: str) -> None:
             with suppress(NotFound):  # An auxiliary one is deleted by the agents, too.
                 await intent.services.delete(service.id, cascade=True)
         await delete_ports(intent.store, decode_all(Port, ports.items), missing_is_fine=True)
-        subnets = [each.id for each in await intent.subnets.list(network.id)]
+        subnets = [subnet.id for subnet in await intent.subnets.list(network.id)]
         for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
             router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")
             await intent.interfaces.remove(router, subnet)
@@ -266,7 +266,7 @@ async def route(intent: Intent, network: Network, options: NetworkOptions, *, is
     """
     if options.router is None and options.external is None:
         if is_new:
-            await _by_default(intent, network)
+            await _give_default_egress(intent, network)
         elif await _has_own_router(intent, network):  # This host may have added a subnet.
             await egress.connect(intent, network, router=None, external=None)
         return None
@@ -288,19 +288,21 @@ async def retract(intent: Intent, removed: DockerNetwork) -> None:
         return
     with suppress(IntentError):  # The network, its router or its external network is gone.
         network = await intent.networks.get(removed.network)
-        if removed.router is not None and all(each.router != removed.router for each in remaining):
+        if removed.router is not None and all(docker.router != removed.router for docker in remaining):
             router = await intent.routers.get(removed.router)
-        elif removed.external is not None and all(each.external != removed.external for each in remaining):
+        elif removed.external is not None and all(
+            docker.external != removed.external for docker in remaining
+        ):
             router = await intent.routers.get(egress.own_router(network))
         else:
             return
-        moved = await _unpublished(intent, network)
+        moved = await _unpublish_all(intent, network)
         await egress.disconnect(intent, network, router)
         if not await routers_on(intent.store, network.id):
-            await _publish_again(intent, moved, await _by_default(intent, network))
+            await _publish_again(intent, moved, await _give_default_egress(intent, network))
 
 
-async def _by_default(intent: Intent, network: Network) -> str | None:
+async def _give_default_egress(intent: Intent, network: Network) -> str | None:
     """Give a network egress by the host uplink; return the uplink's name, or None if it gets none."""
     uplink = await find_host_uplink(intent.store)
     if uplink is None or network.is_internal or network.physical is not None:
@@ -309,31 +311,44 @@ async def _by_default(intent: Intent, network: Network) -> str | None:
     return f"{uplink.project}/{uplink.name}"
 
 
-async def _unpublished(intent: Intent, network: Network) -> Sequence[Publication]:
+async def _unpublish_all(intent: Intent, network: Network) -> Sequence[Publication]:
     """Unpublish the ports that are forwarded into a network, and return them."""
-    services = {each.id for each in await intent.services.list(network=network.id)}
+    services = {service.id for service in await intent.services.list(network=network.id)}
     every = await intent.published.list()
-    own = [each for each in every if each.port_network == network.id or each.service in services]
-    of_hosts = [each for each in own if each.floating is None]
+    inbound = [
+        publication
+        for publication in every
+        if publication.port_network == network.id or publication.service in services
+    ]
+    of_hosts = [publication for publication in inbound if publication.floating is None]
     await intent.published.unpublish_all([each.id for each in of_hosts])
     return of_hosts
 
 
 async def _publish_again(intent: Intent, moved: Sequence[Publication], external: str | None) -> None:
     """Publish running containers' ports on their new external network."""
-    for each in moved if external is not None else ():
-        name = None if each.name == each.id else each.name
+    for publication in moved if external is not None else ():
+        name = None if publication.name == publication.id else publication.name
         number = PortNumber(
-            each.public_number, each.target_port, each.protocol, listen=each.listen, is_bound=each.is_bound
+            publication.public_number,
+            publication.target_port,
+            publication.protocol,
+            listen=publication.listen,
+            is_bound=publication.is_bound,
         )
         await intent.published.publish(
-            number, name=name, network=external, port=each.port, service=each.service, host=each.host
+            number,
+            name=name,
+            network=external,
+            port=publication.port,
+            service=publication.service,
+            host=publication.host,
         )
 
 
 async def _has_own_router(intent: Intent, network: Network) -> bool:
     routers = await routers_on(intent.store, network.id)
-    return any(each.name == egress.own_router(network) for each in routers)
+    return any(router.name == egress.own_router(network) for router in routers)
 
 
 async def propose_prefix(
@@ -341,7 +356,7 @@ async def propose_prefix(
 ) -> str:
     """Return a prefix beside those taken that this host does not reach otherwise. Raises Invalid, OSError."""
     hosts = () if view is None else view.all(LiveHost)
-    of_hosts = [at for each in hosts for at in (each.vtep, *each.addresses)]
+    of_hosts = [at for host in hosts for at in (host.vtep, *host.addresses)]
     return choose_prefix(version, taken, await links.reached(), chance, of_hosts)
 
 
@@ -365,7 +380,7 @@ def choose_prefix(
     for avoided in (reached, [each for each in reached if each.is_on_link]):
         used = [*taken, *of_hosts, *(each.prefix for each in avoided)]
         for chosen_from in ranges:
-            if free := _free(chosen_from, used):
+            if free := _free_prefixes(chosen_from, used):
                 return str(ipaddress.IPv4Network((chance.choice(free) << _BITS, 32 - _BITS)))
     ways = [f"{each.prefix} by {each.device}" for each in reached if each.is_on_link and "." in each.prefix]
     raise Invalid(
@@ -374,16 +389,16 @@ def choose_prefix(
     )
 
 
-def _free(chosen_from: ipaddress.IPv4Network, used: Iterable[str]) -> list[int]:
+def _free_prefixes(chosen_from: ipaddress.IPv4Network, used: Iterable[str]) -> list[int]:
     """The /24 prefixes of a range that overlap nothing that is used, as their first 24 bits."""
-    first, last = _numbers(chosen_from)
+    first, last = _first_and_last(chosen_from)
     free = set(range(first, last + 1))
     for prefix in map(ipaddress.ip_network, used):
         if isinstance(prefix, ipaddress.IPv4Network):
-            begin, end = _numbers(prefix)
+            begin, end = _first_and_last(prefix)
             free.difference_update(range(max(begin, first), min(end, last) + 1))
     return sorted(free)
 
 
-def _numbers(prefix: ipaddress.IPv4Network) -> tuple[int, int]:
+def _first_and_last(prefix: ipaddress.IPv4Network) -> tuple[int, int]:
     return int(prefix.network_address) >> _BITS, int(prefix.broadcast_address) >> _BITS

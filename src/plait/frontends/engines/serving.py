@@ -50,9 +50,9 @@ async def find_service(intent: Intent, port: Port, name: str) -> Service | None:
     Raises StoreError.
     """
     view = await load(intent.store, intent.project, port.network)
-    own = await find(intent, view.services[name.lower()]) if name.lower() in view.services else None
-    if own is not None and own.name in (name, shortened(f"{name}-{view.network.name}")):
-        return own
+    in_network = await find(intent, view.services[name.lower()]) if name.lower() in view.services else None
+    if in_network is not None and in_network.name in (name, shortened(f"{name}-{view.network.name}")):
+        return in_network
     other = await find(intent, name)
     return other if other is not None and await intent.backends.reaches(other, port) else None
 
@@ -122,12 +122,16 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
     """
     published = site.own.intent(port.project).published
     there = {
-        PortNumber(each.number, each.target_port, each.protocol): each
-        for each in (await uses_of(published.store, port.id)).publications
+        PortNumber(publication.number, publication.target_port, publication.protocol): publication
+        for publication in (await uses_of(published.store, port.id)).publications
     }
-    wanted = [PortNumber(each.number, each.inside, each.protocol) for each in numbers]
+    wanted = [PortNumber(mapping.number, mapping.inside, mapping.protocol) for mapping in numbers]
     await published.unpublish_all(
-        [each.id for number, each in there.items() if is_declared(each) and number not in wanted]
+        [
+            publication.id
+            for number, publication in there.items()
+            if is_declared(publication) and number not in wanted
+        ]
     )
     for each in wanted:
         if each not in there:
@@ -179,7 +183,9 @@ async def _declared_publications(
         return ()
     called = await outside_of(site, port.project, port.network, external)
     outside = (await load_external(site.store, port.project, called)).network.id
-    return tuple(DeclaredPublication(outside, each.protocol, each.number, each.inside) for each in numbers)
+    return tuple(
+        DeclaredPublication(outside, mapping.protocol, mapping.number, mapping.inside) for mapping in numbers
+    )
 
 
 class ServiceReconciler(Part):
@@ -192,14 +198,14 @@ class ServiceReconciler(Part):
         self._due: set[str] = set()
         self._wake = asyncio.Event()
         site.engine.on_dirty(self._view_changed, endpoints=False)
-        self._view_changed({Key("backend", each.id) for each in site.engine.view.all(Backend)})
+        self._view_changed({Key("backend", backend.id) for backend in site.engine.view.all(Backend)})
 
     async def run(self) -> None:
         """Run until cancelled."""
         await self._site.engine.gate.opened()
         # Containers may have gone while this agent did not run.
         services = self._site.engine.view.all(Service)
-        self._due |= {each.id for each in services if each.declared is not None}
+        self._due |= {service.id for service in services if service.declared is not None}
         retry, faults = Retry(), self._site.engine.faults
         while True:
             while self._due:
@@ -231,13 +237,15 @@ class ServiceReconciler(Part):
                 continue
             if (backend := view.get(Backend, key.id)) is None:
                 if key.id in self._declared:
-                    self._removed(key.id.partition("/")[0], self._declared.pop(key.id))
+                    self._on_backend_removed(key.id.partition("/")[0], self._declared.pop(key.id))
             elif backend.declared is not None:
                 self._declared[key.id] = backend.declared
 
-    def _removed(self, service: str, declared: Declaration) -> None:
-        others = [each.declared for each in Lens(self._site.engine.view).backends(service) if each.declared]
+    def _on_backend_removed(self, service: str, declared: Declaration) -> None:
+        others = [
+            backend.declared for backend in Lens(self._site.engine.view).backends(service) if backend.declared
+        ]
         same = replace(declared, readiness=Readiness.READY, sequence=0, is_drained=False)
-        if not others or any(replace(each, sequence=0) != same for each in others):
+        if not others or any(replace(other, sequence=0) != same for other in others):
             self._due.add(service)
             self._wake.set()
