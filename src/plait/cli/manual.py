@@ -52,8 +52,10 @@ or
 .B audit
 finds a fault; 4
 .B trace
-finds that the packet, or its answer, would not arrive; 5 the store is unreachable, and the answer is from
-this host's agent; 130 interrupted.
+finds that the packet, or its answer, would not arrive, or
+.B diff
+that a recorded connection would be cut or an expectation fails; 5 the store is unreachable, and the answer
+is from this host's agent; 130 interrupted.
 .SH SEE ALSO
 .BR plait.toml (5),
 .BR ovs\\-vsctl (8)
