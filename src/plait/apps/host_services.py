@@ -31,6 +31,7 @@ from plait.flows.alias import (
     CHECK_PORTS,
     DNS_ANSWERS_PORT,
     LINK_LOCAL,
+    OUTSIDERS_ALIAS,
     SERVICES_MTU_BYTES,
     alias_v4,
     alias_v6,
@@ -38,21 +39,31 @@ from plait.flows.alias import (
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import ECHO_REQUESTS, ICMPV4, at_port, request_for, version_of
 from plait.flows.pipeline import Table
-from plait.flows.punt import CHECK_METERS, NAMES_METER, Punt, meter_of_reader, packets_per_s, punt
+from plait.flows.punt import (
+    CHECK_METERS,
+    NAMES_METER,
+    OUTSIDERS_NAMES_METER,
+    Punt,
+    meter_of_reader,
+    packets_per_s,
+    punt,
+)
 from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
 from plait.model.entities import Network, OtherNames
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
+from plait.model.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
 from plait.model.policy import Protocol
 from plait.model.services import Backend, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
 from plait.wire import dns
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, UNREACHABLE, UNREACHABLE_V6
-from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, move, set_field
+from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, move, output, set_field
 from plait.wire.openflow.oxm import match
 
 _BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
 _BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
+_FROM_SERVER = {"ip_proto": PROTO_UDP, "udp_src": dns.PORT}
 _QUERY_BYTES = 2048
 _PACKETS_OF_CHECK = 200
 """Twice what a backend can send in both families before a check closes: a TCP window of 64 KB in each."""
@@ -68,11 +79,25 @@ _MEASURED = instructions(
 )
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow]:
+def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Send packets from the host's services to HOST."""
     services = lens.host_services()
     if services is not None and services.ofport:
         yield flow(Table.CLASSIFY, 100, match(in_port=services.ofport), goto(Table.HOST))
+        if services.has_names and (uplink := lens.uplink_to(PHYSICAL)) is not None:
+            yield from _names_for_outsiders(services, uplink)
+
+
+def _names_for_outsiders(services: HostServices, uplink: int) -> Iterator[Flow | Meter]:
+    """Join the resolver to the containers outside Plait's networks (`net/host_uplink/docker_dns.py`)."""
+    yield OUTSIDERS_NAMES_METER
+    sent, onward = _sent(uplink, DNS_CLIENT), apply(to_services(services, OUTSIDERS_ALIAS))
+    yield flow(Table.PORT_SECURITY, 320, match(**sent), goto(Table.RESOLVE))
+    asked = instructions(meter(OUTSIDERS_NAMES_METER.id), onward, goto(Table.DELIVER))
+    for protocol in (_BY_UDP, _BY_TCP):
+        yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**sent, **protocol), asked)
+    back = set_address("dst", DNS_CLIENT), set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink)
+    yield flow(Table.HOST, 100, match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*back))
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -279,10 +304,8 @@ def dns_answers(lens: Lens, id: str) -> Iterator[Flow]:
     if services is None or not services.ofport or not services.has_names:
         return
     for address, alias in aliases(endpoint):
-        to_port = {**OUT_PORT.is_(endpoint.ofport), **prefix_match(address, "dst"), "ip_proto": PROTO_UDP}
-        yield flow(
-            Table.RESTORE, _DNS_ANSWER_PRIORITY, match(**to_port, udp_src=dns.PORT, ip_frag=(0, 1)), _MEASURED
-        )
+        to_port = {**OUT_PORT.is_(endpoint.ofport), **prefix_match(address, "dst"), **_FROM_SERVER}
+        yield flow(Table.RESTORE, _DNS_ANSWER_PRIORITY, match(**to_port, ip_frag=(0, 1)), _MEASURED)
         family, bits = ("ipv6", 128) if ":" in address else ("ipv4", 32)
         turned = apply(
             move(f"{family}_src", f"{family}_dst", bits),

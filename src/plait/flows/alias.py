@@ -19,6 +19,8 @@ TRANSLATED = (1 << INDEX_BITS) - 1
 """The index of connections with SNAT; lower ones count a port's addresses of a family."""
 LINK_LOCAL = TRANSLATED - 1
 """The index of the link-local address that follows from a port's MAC."""
+OUTSIDERS_ALIAS = str(ALIASES_V4[2])
+"""The alias of `host_uplink.DNS_CLIENT`. It has the port number 0."""
 SERVICES_OFPORT = 65010
 """The OpenFlow port number of the host's own services: beyond those of endpoints and of tunnels."""
 SERVICES_MAC = "02:70:6c:61:69:74"

@@ -108,6 +108,9 @@ scans or lies crowds out few others."""
 NAMES_METER = packets_per_s(101, 30_000)
 """The meter for DNS queries to the host's own resolver."""
 
+OUTSIDERS_NAMES_METER = packets_per_s(102, 10_000)
+"""The same for containers outside Plait's networks, so that they can't use up the endpoints' meter."""
+
 METERS_OF_READERS = tuple(packets_per_s(221 + number, _READERS_PER_S) for number in range(16))
 """Meters for requests for metadata. Ports are spread over them, so one that floods crowds out few others; its
 own 64 KiB take 60 packets."""
@@ -182,6 +185,7 @@ METER_LABELS = {
     **{meter.id: "first_packet" for meter in METERS_OF_FIRST_PACKETS},
     HINTS_METER.id: "hint",
     NAMES_METER.id: "names",
+    OUTSIDERS_NAMES_METER.id: "names",
 }
 """The label of each meter that bounds packets for the agent, or for the host's services."""
 

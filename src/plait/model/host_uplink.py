@@ -39,6 +39,8 @@ HAIRPIN_PORTS = range(16384, 32768)
 PROXY = {4: "198.19.80.1", 6: "fd70:6c61:6974:1::1"}
 """The source of other clients whose address can't be kept: the host's own endpoints, and clients of the other
 IP version. It differs from `GATEWAY`, so that a rule for the host admits none of them."""
+DNS_CLIENT = "198.19.80.2"
+"""The source of the queries that the host passes to its resolver for containers outside Plait's networks."""
 GATEWAY_MAC = "02:50:4c:00:00:02"
 
 EVERY_ADDRESS = {4: "0.0.0.0", 6: "::"}

@@ -43,7 +43,7 @@ def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
         for name in OWN_NAMES:
             assert found(h1, "postfix", name) == {OWN_ANSWER}
         assert clients == {client}
-        # Plait's resolver itself denies an unknown name without a dot, until it knows of the server.
+        # Plait's resolver would ask the host's servers, until it knows of this one.
         first = h1.docker("run", "--rm", "--network", web, *servers, IMAGE, "nslookup", "-type=A", "printer.")
         assert answers(first) == {OWN_ANSWER}
 
@@ -65,6 +65,22 @@ def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
         assert answers(h1.docker("run", "--rm", "--network", web, "--dns", server, IMAGE, *lookup)) == {
             server
         }
+
+
+@pytest.mark.slow
+def test_a_container_whose_server_is_a_service_finds_other_hosts_names(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
+    server = start(h2, web, "unbound", "--label=plait.service=names:53/udp")
+    start(h1, web, "plain")
+    wait_until(lambda: found(h1, "plain", "names"), "the service exists")
+    with dns_server(h2.namespaces()["unbound"]):
+        for name, at in (("by-service", *found(h1, "plain", "names")), ("by-backend", server)):
+            start(h1, web, name, "--dns", at)
+            wait_until(lambda name=name: found(h1, name, OWN_NAMES[0]) == {OWN_ANSWER}, "the server answers")
+            assert found(h1, name, "unbound") == {server}
+            assert OWN_ANSWER in says(h1, "exec", "plain", "nslookup", "-type=A", OWN_NAMES[0], at)
 
 
 @pytest.mark.slow

@@ -87,7 +87,8 @@ def test_the_host_is_the_gateway_and_reaches_its_containers(stage: Stage) -> Non
 def test_only_the_host_reaches_a_port_that_is_not_published(stage: Stage) -> None:
     for name, options in (("web", DUAL), ("other", ()), ("inner", ("--internal",))):
         stage.network(name, *options)
-    boxes = [stage.start(f"in-{name}", name) for name in ("web", "other", "inner", "bridge")]
+    stage.engine.docker("network", "create", "--opt=com.docker.network.bridge.name=br-mail", "named")
+    boxes = [stage.start(f"in-{name}", name) for name in ("web", "other", "inner", "bridge", "named")]
     host, neighbour = stage.host, stage.lab.settings.fabric
     with ExitStack() as stack:
         for box in boxes:

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from plait.model.host_address import RESOLVERS
@@ -124,3 +125,29 @@ def test_setup_keeps_the_first_server_first_and_the_second_within_reach(
     assert docker_dns.chosen_servers(file) == (first, "192.0.2.3")
     plait.ok("docker", "setup", "--undo", "--file", str(file))
     assert json.loads(file.read_text()) == {"dns": [first, "192.0.2.3"]}
+
+
+@pytest.mark.parametrize(
+    ("chosen", "of_host", "is_needed"),
+    [
+        ("", "192.0.2.1 192.0.2.2", False),
+        ("192.0.2.1", "127.0.0.53", False),
+        ("", "127.0.0.53 169.254.169.253", False),
+        ("", "127.0.0.53", True),
+        ("", "192.0.2.9", True),
+        ("192.0.2.1 192.0.2.2 192.0.2.3", "", True),
+        ("2001:db8::1 192.0.2.1", "", True),
+    ],
+)
+def test_bridges_depend_on_the_resolver_only_if_two_servers_can_t_replace_theirs(
+    tmp_path: Path, chosen: str, of_host: str, is_needed: bool
+) -> None:
+    file = tmp_path / "daemon.json"
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/resolv.conf").write_text("".join(f"nameserver {each}\n" for each in of_host.split()))
+    assert not docker_dns.needs_resolver(file, tmp_path)
+    before = json.dumps({"dns": chosen.split()})
+    record = docker_dns.with_resolver(before, chosen.split() or ["192.0.2.1", "192.0.2.2"])
+    docker_dns.record_file(file).write_bytes(msgspec.json.encode(record))
+    file.write_text(json.dumps({"dns": record.dns}))
+    assert docker_dns.needs_resolver(file, tmp_path) == is_needed

@@ -19,12 +19,15 @@ class KernelUplink:
     """Gives the host's kernel the desired state of the host uplink. Calls block.
 
     `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
-    which clients reach published ports.
+    which clients reach published ports. `named_bridges`: Docker's, which may have any name.
+    `has_resolver`: the host's resolver runs, and forwards to Docker's servers.
 
     For safety, the ruleset is installed before forwarding is switched on.
     """
 
-    def __init__(self, owner: str, mesh: str | None) -> None:
+    def __init__(self, owner: str, mesh: str | None, *, has_resolver: bool = False) -> None:
+        self.named_bridges = frozenset[str]()
+        self._has_resolver = has_resolver
         self.addresses: tuple[str, ...] = ()
         self._owner = owner
         self._mesh = mesh
@@ -43,14 +46,16 @@ class KernelUplink:
         """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
         if shutil.which("nft") is None:
             raise NamespaceUnusable("nft is missing: apt-get install nftables")
+        bridges = _engines_bridges(self.named_bridges)
         ruleset = Ruleset(
             exits=desired.exits,
             published={each.listener: each.target for each in held if each.is_translated},
             tunnel_ports=desired.tunnel_ports,
             mesh=self._mesh,
-            closed_devices=(HOST_NETWORKS, *_engines_bridges()),
+            closed_devices=(HOST_NETWORKS, *bridges),
             guarded=forwarding.guard(desired.forwarded),
             docker_dns=docker_dns.next_server(),
+            resolved_bridges=bridges if self._has_resolver and docker_dns.needs_resolver() else None,
         )
         before, self._ruleset = self._ruleset, None
         is_intact = before is not None and (not is_suspect or self._table.is_intact())
@@ -74,10 +79,11 @@ def remove_from_kernel(owner: str) -> None:
     links.remove(link.TO_SWITCH)
 
 
-def _engines_bridges() -> list[str]:
+def _engines_bridges(named: frozenset[str]) -> tuple[str, ...]:
     """Return the bridges of container engines. Their networks are isolated from all others."""
     bridges = (name for name, each in links.states().items() if each.kind == "bridge")
-    return sorted(filter(_ENGINES_BRIDGE.fullmatch, bridges))
+    named -= link.default_devices()  # Docker can also use the bridge that is the host's way out.
+    return tuple(sorted(each for each in bridges if each in named or _ENGINES_BRIDGE.fullmatch(each)))
 
 
 def _leaves_stale(before: Ruleset, after: Ruleset) -> bool:

@@ -112,7 +112,9 @@ class HostUplink(DevicePart):
         self._on_addresses = on_addresses
         self._ports = held_ports(config)
         self._kernel = KernelUplink(
-            self._owner, None if config.encryption is Encryption.OFF else str(config.mesh)
+            self._owner,
+            None if config.encryption is Encryption.OFF else str(config.mesh),
+            has_resolver=config.docker and config.dns and config.host_services and not config.dns_upstreams,
         )
         self._is_userspace: bool | None = None
         self._vswitch: Vswitch | None = None
@@ -277,7 +279,11 @@ class HostUplink(DevicePart):
         if (outline := legacy.outline()) != self._legacy or "firewalls" in suspects:
             self._legacy = outline
             await to_its_end(firewalls.open_all)
-            self._closing_rules = docker_user.closing_rules(await to_its_end(listing.read))
+            tables = await to_its_end(listing.read)
+            self._closing_rules = docker_user.closing_rules(tables)
+            if (bridges := docker_user.bridges(tables)) != self._kernel.named_bridges:
+                self._kernel.named_bridges = bridges
+                self._suspects.add("table")
 
     async def _rest(self, applied: DesiredUplink, *, after_notices: bool) -> None:
         """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""

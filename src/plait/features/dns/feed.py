@@ -22,6 +22,7 @@ from plait.features.dns.resolver.entries import (
 )
 from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
+from plait.model.docker import is_of_docker
 from plait.model.entities import Network, OtherNames, Port
 from plait.model.policy import Action, Group, Rule
 from plait.model.services import Backend, Service
@@ -131,7 +132,10 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         if len(groups) < len(ids):
             return None  # A security group that has not arrived may restrict DNS.
         restriction = _restriction(lens, groups)
-        clients.append(Client(endpoint.network, beside, other_names, restriction, id, has_foreign_egress))
+        as_docker = restriction is None and record is not None and is_of_docker(record)
+        clients.append(
+            Client(endpoint.network, beside, other_names, restriction, id, has_foreign_egress, as_docker)
+        )
     # Only the engine knows which of several has the default route, so a restricted one counts.
     return min(clients, key=lambda each: each.restriction is None)
 

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any, cast
 
-from plait.features.dns.resolver.resolver import LATER, Resolver
-from plait.flows.alias import port_of
+from plait.features.dns.resolver.resolver import LATER, OUTSIDERS, Resolver
+from plait.flows.alias import OUTSIDERS_ALIAS, port_of
 from plait.wire.dns import PORT
 
 AT_ONCE = 64
@@ -102,8 +102,12 @@ class UdpServer:
         except KeyError:
             if len(self._ports) >= _KNOWN_MAX:
                 self._ports.clear()
-            self._ports[address] = port_of(address)
+            self._ports[address] = _client_at(address)
             return self._ports[address]
+
+
+def _client_at(alias: str) -> int | None:
+    return OUTSIDERS if alias == OUTSIDERS_ALIAS else port_of(alias)
 
 
 def reply(token: object, data: bytes) -> None:
@@ -155,7 +159,7 @@ class TcpServer:
             server.close()
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        client = port_of(writer.get_extra_info("peername")[0])
+        client = _client_at(writer.get_extra_info("peername")[0])
         if client is None or not self._admits(client):
             writer.transport.abort()
             return

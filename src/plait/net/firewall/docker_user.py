@@ -15,6 +15,7 @@ from plait.net.firewall.listing import Table
 CHAIN = "DOCKER-USER"
 _FIRST_POOLS = span("172.18.0.0/15")
 """The subnets of Docker's first two networks. A rule for both is meant for all containers."""
+_INTO_BRIDGE = re.compile(r"-A \S+ -o ([\w.-]+) -j DOCKER")
 _QUOTED = re.compile(r'"(\\.|[^"\\])*"')
 
 
@@ -30,6 +31,12 @@ def closing_rules(tables: Iterable[Table]) -> list[str]:
                 if target in ("DROP", "REJECT", *table.chains):
                     found.append(rule)
     return found
+
+
+def bridges(tables: Iterable[Table]) -> frozenset[str]:
+    """Return the bridges that Docker has rules for. Their names may be the operator's choice."""
+    rules = (rule for table in tables for chain in table.chains.values() for rule in chain.rules)
+    return frozenset(found[1] for rule in rules if (found := _INTO_BRIDGE.fullmatch(rule)))
 
 
 def missing_translated(rules: Sequence[str], prefix: str, ports: Collection[int]) -> Iterator[str]:

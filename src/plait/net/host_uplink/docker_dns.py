@@ -6,17 +6,24 @@ Docker's former first server. A `reject` would not do, because ICMP errors are r
 
 Docker, glibc and musl ask only three servers, and Plait's resolver has two addresses. The first stands
 for the former first server, so that one moves to the end of the list, and the second one stays the fallback.
+
+That can't replace a third server, or a stub on loopback that routes by domain. On such a host the queries go
+through the host uplink to Plait's resolver, which forwards them all. Firewalls accept that link already,
+while they would drop a query to the host itself.
 """
 
 import json
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
+from plait.net import host_dns
 
 DAEMON_JSON = Path("/etc/docker/daemon.json")
 
@@ -60,6 +67,26 @@ def next_server(file: Path = DAEMON_JSON) -> str | None:
     listed = _listed(_text(file))
     others = read_record(file).in_order(listed) if listed[:1] == [LINK_LOCAL_V4] else []
     return next((each for each in others if ":" not in each), None)
+
+
+def needs_resolver(file: Path = DAEMON_JSON, root: Path = Path("/")) -> bool:
+    """Return whether `next_server` and the fallback differ from the servers that Docker would have asked."""
+    record = read_record(file)
+    # Amazon's resolver has the address of Plait's, so the host's own queries would loop.
+    if not record.dns or LINK_LOCAL_V4 in host_dns.of_containers(root):
+        return False
+    asked = next_server(file), *_listed(_text(file))[2:3]
+    return tuple(dict.fromkeys(asked)) != (chosen_servers(file) or host_dns.of_host(root)[0])
+
+
+def default_setting(name: Literal["search", "options"], root: Path = Path("/")) -> list[str]:
+    """Return the search domains or the options of the containers that have none of their own."""
+    with suppress(ValueError, LookupError, TypeError):
+        key = "dns-search" if name == "search" else "dns-opts"
+        if chosen := json.loads(_text(root / DAEMON_JSON.relative_to("/")))[key]:
+            return list(map(str, chosen))
+    lines = re.findall(rf"^{name}[ \t](.*)", _text(root / host_dns.RESOLV_CONF), re.MULTILINE)
+    return " ".join(lines[-1:] if name == "search" else lines).split()
 
 
 def chosen_servers(file: Path = DAEMON_JSON) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from plait.flows.alias import FIRST_CHECK_PORT
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import (
+    DNS_CLIENT,
     EVERY_ADDRESS,
     GATEWAY,
     HAIRPIN_PORTS,
@@ -62,7 +63,8 @@ class Ruleset:
     """`exits`: the switch's SNAT addresses by IP version. `published`: the target of each port.
 
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
-    `guarded`: see `forwarding.py`. `docker_dns`: see `docker_dns.py`.
+    `guarded`: see `forwarding.py`. `docker_dns`: see `docker_dns.py`; with `resolved_bridges`, the queries
+    from these and from the host go to Plait's resolver instead.
     """
 
     exits: Mapping[int, str]
@@ -72,6 +74,7 @@ class Ruleset:
     closed_devices: tuple[str, ...] = ()
     guarded: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
     docker_dns: str | None = None
+    resolved_bridges: tuple[str, ...] | None = None
 
     def text(self) -> str:
         """Return a script that replaces the table's rules in one transaction."""
@@ -141,9 +144,15 @@ class Ruleset:
             query = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
             for device in self.guarded.get(4, ()):
                 yield f'iifname "{device}" return'
-            yield f'{query} oifname != "{HOST_NETWORKS}" dnat ip to {self.docker_dns}'
+            query += f' oifname != "{HOST_NETWORKS}"'
+            if self.resolved_bridges is not None and 4 in self.exits:
+                for source in ("meta iif 0", *(f'iifname "{each}"' for each in self.resolved_bridges)):
+                    yield f"{query} {source} dnat ip to {self.exits[4]}"
+            yield f"{query} dnat ip to {self.docker_dns}"
 
     def _sources(self) -> Iterator[str]:
+        if self.resolved_bridges is not None:
+            yield f"{_OUT} ct original ip daddr {LINK_LOCAL_V4} ip daddr {SUBNETS[4]} snat ip to {DNS_CLIENT}"
         loopback = f"{_OUT} ip saddr 127.0.0.0/8"
         for to in sorted({each._replace(number=0) for each in self.published.values()}):
             version = version_of(to.address)
@@ -176,6 +185,7 @@ class Ruleset:
         # Only the host may have the addresses of the link. The kernel checks that for IPv4 alone.
         yield f'{_OUT} iifname != "{DEVICE}" ip6 saddr {_set((SUBNETS[6], PROXY[6]))} drop'
         yield f"{_OUT} meta nfproto ipv6 fib saddr type local drop"
+        yield f"{_OUT} ip saddr {DNS_CLIENT} drop"
         yield "ct status dnat accept"
         yield f"{_OUT} drop"
         yield f"{_IN} ct state invalid drop"  # It would leave untranslated.

@@ -78,12 +78,8 @@ class Answering:
             if isinstance(cached, _CachedAnswer):
                 cached.at = (cached.at + 1) % len(cached.bodies)
                 return data[:2] + cached.head + data[HEADER_BYTES : end + 4] + cached.bodies[cached.at]
-        try:
-            query = decode_query(data)
-        except MalformedMessage:
-            return format_error(data)
-        if (code := _refused(query)) is not None:
-            return refusal(query, code)
+        if not isinstance(query := read_query(data), Query):
+            return query
         found = scope.find(query.labels)
         is_ours = isinstance(found, FoundName) and (found.node is not None or bool(found.zone))
         if not is_ours and scope.other_names is not OtherNames.FORWARD:
@@ -93,7 +89,7 @@ class Answering:
             found = FoundName(()) if isinstance(found, ForeignName) else found
         elif isinstance(found, ForeignName):
             return Forward(query, found.is_near)
-        elif found.node is None and not found.zone and query.type not in _OWN_TYPES:
+        elif not is_ours and (scope.forwards_single_labels or query.type not in _OWN_TYPES):
             return Forward(query, is_near=True)
         made = self._make_answer(query, found, MAX_MESSAGE_BYTES if by_tcp else query.size_bytes)
         if key is not None:
@@ -162,6 +158,15 @@ class Answering:
         names = encode_labels((b"ns", *found.zone)) + encode_labels((b"hostmaster", *found.zone))
         numbers = (self._serial() & 0xFFFFFFFF, self._ttl_s, self._ttl_s, 86400, self._ttl_s)
         return names + b"".join(number.to_bytes(4, "big") for number in numbers)
+
+
+def read_query(data: bytes) -> Query | bytes | None:
+    """Return a query that the resolver serves; else its refusal, or None to drop it."""
+    try:
+        query = decode_query(data)
+    except MalformedMessage:
+        return format_error(data)
+    return query if (code := _refused(query)) is None else refusal(query, code)
 
 
 def _refused(query: Query) -> int | None:

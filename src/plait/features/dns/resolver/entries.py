@@ -41,7 +41,8 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     of the networks `beside` it, where the same container is.
 
     `port`, an id, and `restriction` are those of the port by which that container connects to the outside.
-    `has_foreign_egress`: see `Port`.
+    `has_foreign_egress`: see `Port`. `forwards_single_labels`: as Docker does on a bridge, because a stub
+    knows the host's /etc/hosts, and a home router its machines.
     """
 
     network: str
@@ -50,6 +51,7 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     restriction: Restriction | None = None
     port: str = ""
     has_foreign_egress: bool = False
+    forwards_single_labels: bool = False
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

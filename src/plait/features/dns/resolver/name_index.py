@@ -83,6 +83,7 @@ class Scope:
         beside = [index.networks[id] for id in client.beside if id in index.networks]
         self.is_internal = not client.has_foreign_egress and all(each.is_internal for each in (own, *beside))
         self.other_names = client.other_names
+        self.forwards_single_labels = client.forwards_single_labels
         self._zone = index.zone
         self._near = near
         self._all = [*near, *(seen for seen in others if seen.project != own.project)]
@@ -109,7 +110,7 @@ class Scope:
         if name and (node := self._find_bare(name)) is not None:
             return FoundName((), node, origin=self._zone)
         if len(name) == 1:
-            # Upstream servers don't know single labels, and their negative answer would be cached for a day.
+            # Public servers don't know single labels, and their negative answer would be cached for a day.
             return FoundName((), None)
         return ForeignName(is_near)
 
@@ -245,9 +246,7 @@ class NameIndex:
 
     def _changed(self, key: EntryKey, before: Entry | None, after: Entry | None) -> None:
         if isinstance(after, Client):
-            self._shared[int(key.id)] = Client(
-                after.network, after.beside, after.other_names, has_foreign_egress=after.has_foreign_egress
-            )
+            self._shared[int(key.id)] = msgspec.structs.replace(after, restriction=None, port="")
         elif isinstance(before, Client):
             del self._shared[int(key.id)]
         if key.kind == NETWORK:

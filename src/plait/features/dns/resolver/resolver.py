@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from plait.features.dns.resolver.answering import Answering, Forward
+from plait.features.dns.resolver.answering import Answering, Forward, read_query
 from plait.features.dns.resolver.entries import CLIENT, EntryChange
 from plait.features.dns.resolver.forwarding import Forwarding
 from plait.features.dns.resolver.held_queries import (
@@ -19,7 +19,7 @@ from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
 from plait.features.dns.resolver.outside_answers import OutsideAnswers
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
-from plait.wire.dns import Code, decode_query, query_of, refusal
+from plait.wire.dns import Code, Query, decode_query, query_of, refusal
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolv_conf import Server, ServerOptions
 
@@ -28,6 +28,8 @@ BURST = 5000.0
 """A queue's worth. Queries beyond it are dropped, and the client repeats them."""
 BUSY_PER_S = 100
 """The rates of slower clients are not reported."""
+OUTSIDERS = 0
+"""The client that stands for all containers outside Plait's networks. It gets none of Plait's names."""
 _SHORTEST_S = 0.5
 
 
@@ -131,9 +133,18 @@ class Resolver:
     ) -> bytes | Later | None:
         """Return the answer to a client (its port number) if it is ready; None to drop the query."""
         query = HeldQuery(client, data, token, by_tcp)
+        if client == OUTSIDERS:
+            return self._pass_on(query, now)
         if self.index.client(client) is None and self._unknown.hold(query, now):
             return LATER
         return self._admit(query, now)
+
+    def _pass_on(self, query: HeldQuery, now: float) -> bytes | Later | None:
+        if not self.limits.admits(query.client, now):
+            self.counts.dropped += 1
+            return None
+        read = read_query(query.data)
+        return self._forward(query, Forward(read, is_near=False), now) if isinstance(read, Query) else read
 
     def _admit(self, query: HeldQuery, now: float) -> bytes | Later | None:
         scope = self.index.client(query.client)
