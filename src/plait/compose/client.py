@@ -34,6 +34,8 @@ class Service(msgspec.Struct, frozen=True):
     labels: dict[str, str] = {}
     networks: dict[str, object] = {}
     dns: tuple[str, ...] = ()
+    dns_search: tuple[str, ...] = ()
+    dns_opt: tuple[str, ...] = ()
     ports: tuple[object, ...] = ()
     depends_on: dict[str, dict[str, Any]] = {}
     volumes: tuple[Mount, ...] = ()
@@ -86,7 +88,11 @@ class Config(msgspec.Struct, frozen=True):
         }
         services = {
             key: ComposeService(
-                tuple(each.networks), {server: server for server in each.dns}, tuple(each.depends_on)
+                tuple(each.networks),
+                {server: server for server in each.dns},
+                tuple(each.depends_on),
+                each.dns_search,
+                each.dns_opt,
             )
             for key, each in self.services.items()
         }

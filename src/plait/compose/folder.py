@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from plait.compose.files import find, text_of
 from plait.model.checks import Invalid
+from plait.model.docker import OVERRIDE_FILE
 from plait.net.files import replace_file
 
-OVERRIDE_FILE = "compose.plait.yaml"
 _HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
 _PROJECT, _SERVICES = "# Project: ", "# Services of this host: "
 _BEGIN, _END = "# Begin of 'plait docker move'.\n", "# End of 'plait docker move'.\n"

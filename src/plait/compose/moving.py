@@ -6,6 +6,7 @@ Rule 3: the steps follow from Docker's present state, so a repeated command fini
 a failed move is undone by the same steps with the former files.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from tempfile import NamedTemporaryFile
@@ -23,18 +24,23 @@ from plait.compose.client import (
 )
 from plait.compose.folder import ProjectFolder, Texts
 from plait.compose.obstacles import ClusterFacts
-from plait.compose.override import override_of
+from plait.compose.override import HostFacts, override_of
 from plait.model.checks import Invalid
+from plait.net.host_uplink.docker_dns import default_setting
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The project's files, the services that this host keeps, and those of them that it starts."""
+    """The project's files, the services that this host keeps, and those of them that it starts.
+
+    `overridden`: the services that must not run without the override file.
+    """
 
     texts: Texts
     here: Collection[str]
     started: Collection[str]
     warnings: Sequence[str] = ()
+    overridden: Sequence[str] = ()
 
 
 class Mover:
@@ -55,12 +61,16 @@ class Mover:
         self._wanted = self._running | set(self._plain.run("config", "--services").split())
         obstacles.check_files(folder.files, self._own)
 
-    def plan_move(self, named: Sequence[str] | None, ask_cluster: Callable[[Config], ClusterFacts]) -> Plan:
+    def plan_move(
+        self, named: Sequence[str] | None, ask_cluster: Callable[[Config], ClusterFacts], *, zone: str
+    ) -> Plan:
         """Check a move. `named`: this host's services; empty for all, None for those of the last move."""
         services = sorted(set(self._before.services if named is None else named))
         here = set(services or self.config.services)
         obstacles.check_split(self.config, here)
-        override = override_of(self.config.as_project(), here)
+        holders = Counter(each.service for each in self._own if each.has_anonymous_volumes)
+        host = HostFacts(holders, default_setting("search"), default_setting("options"), zone)
+        override = override_of(self.config.as_project(), here, host)
         if override.refusals:
             raise Invalid(override.refusals[0])
         texts = self._folder.moved(self.config.name, override.lines, services)
@@ -94,7 +104,8 @@ class Mover:
         for network in moved.networks.values():
             if network.driver == "plait" and drivers.get(network.name) != "plait":
                 obstacles.try_network(network)
-        return Plan(texts, here, started, warnings)
+        changed = (name for name, each in self.config.services.items() if each != moved.services[name])
+        return Plan(texts, here, started, warnings, sorted({*changed, *self.config.services.keys() - here}))
 
     def plan_return(self) -> Plan:
         """Check the move back. The project stays stopped if its data is on another host."""
@@ -140,6 +151,12 @@ class Mover:
         own, _ = self._containers()
         leaving = [each for each in own if each.service not in plan.here]
         replaced = _replaced_networks(compose.config())
+        # The files don't have a scale that a command has set, and Compose would remove those containers.
+        counts = Counter(each.service for each in own if replaced)
+
+        def scales(services: Iterable[str]) -> list[str]:
+            return [f"--scale={each}={counts[each]}" for each in services if counts[each] > 1]
+
         if stopped := _services(each for each in (own if replaced else leaving) if each.is_running):
             self._say(f"stop {', '.join(stopped)}")
             self._plain.run(ALL_PROFILES, "stop", *stopped)
@@ -153,10 +170,10 @@ class Mover:
         if stale := _services(
             each for each in own if each not in leaving and (replaced or not each.is_running)
         ):
-            compose.run("up", "--no-start", "--no-deps", "--force-recreate", *stale)
+            compose.run("up", "--no-start", "--no-deps", "--force-recreate", *scales(stale), *stale)
         if started := sorted(plan.started):
             self._say(f"start {', '.join(started)}")
-            compose.run("up", "--detach", *up_options, *started)
+            compose.run("up", "--detach", *up_options, *scales(started), *started)
 
     def _fetch_images(self, services: Iterable[str]) -> None:
         for name in sorted(services):

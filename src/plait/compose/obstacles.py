@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from plait.compose.client import Config, Container, Network, docker
-from plait.compose.folder import OVERRIDE_FILE
 from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
+from plait.model.docker import OVERRIDE_FILE
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,8 @@
 import hashlib
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from plait.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
 from plait.frontends.engines.options import read as read_options
@@ -20,13 +20,32 @@ _REFUSED_POOL_KEYS = {
     "ip_range": "remove it, and keep fixed addresses free with 'plait subnet set --pool'",
     "aux_addresses": "remove them, and reserve each with 'plait port create --address'",
 }
-_ELSEWHERE = (f"profiles: {OVERRIDE} [plait-elsewhere]", "scale: 0", "deploy: {replicas: 0}")
-"""A service of another host. The profile keeps its image away, and the scale holds if a command names it."""
+_PARKED = (
+    "init: true",
+    "entrypoint: [/this-service-runs-on-another-host]",
+    'restart: "no"',
+    "network_mode: none",
+    *(f"{key}: {RESET} null" for key in ("networks", "ports", "links", "depends_on")),
+)
+"""Containers that only hold anonymous volumes. If a command starts one, Docker's init ends at once."""
 _LONGEST_STEM = 54
 _PLAIN = re.compile(
     r"(?!(?i:y|n|yes|no|on|off|true|false|null)\Z)[A-Za-z][A-Za-z0-9_.-]*|\d+(\.\d+){3}", re.ASCII
 )
 """Texts that every YAML reads as texts without quotes."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostFacts:
+    """`holders`: by service, the number of its containers here, if they have anonymous volumes.
+
+    `dns_search` and `dns_options`: those of containers that have none of their own. `zone`: Plait's in DNS.
+    """
+
+    holders: Mapping[str, int] = field(default_factory=dict)
+    dns_search: Sequence[str] = ()
+    dns_options: Sequence[str] = ()
+    zone: str = "plait.internal"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +57,9 @@ class OverrideFile:
     refusals: tuple[str, ...]
 
 
-def override_of(project: ComposeProject, here: Collection[str] | None = None) -> OverrideFile:
+def override_of(
+    project: ComposeProject, here: Collection[str] | None = None, host: HostFacts | None = None
+) -> OverrideFile:
     """Return the override file. Raises Invalid if no network can be moved.
 
     With `here`, it is the file of one host: only these services run, and need no resolver in daemon.json.
@@ -55,7 +76,7 @@ def override_of(project: ComposeProject, here: Collection[str] | None = None) ->
         if _BRIDGE_NAME in network.options
     ]
     networks = [line for key, network in moved.items() for line in _network_lines(key, network)]
-    services = list(_service_lines(project, moved, here))
+    services = list(_service_lines(project, moved, here, host or HostFacts()))
     refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
     return OverrideFile(
         ("networks:", *networks, *(["services:", *services] if services else [])),
@@ -106,7 +127,10 @@ def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
 
 
 def _service_lines(
-    project: ComposeProject, moved: Mapping[str, ComposeNetwork], here: Collection[str] | None
+    project: ComposeProject,
+    moved: Mapping[str, ComposeNetwork],
+    here: Collection[str] | None,
+    host: HostFacts,
 ) -> Iterator[str]:
     for key, service in project.services.items():
         lines = []
@@ -116,13 +140,27 @@ def _service_lines(
             ours = any_resolver(version=4 if any(each.has_ipv4 for each in networks) else 6)
             own = (written for written, address in service.dns.items() if address not in RESOLVERS)
             lines.append(f"dns: {OVERRIDE} [{', '.join(map(_scalar, (ours, *own)))}]")
+            # With ndots, Docker forwards no name without a dot.
+            if any(each.startswith("ndots:") for each in service.dns_options or host.dns_options):
+                search = (
+                    each for each in service.dns_search or host.dns_search if each not in (".", host.zone)
+                )
+                lines.append(f"dns_search: {OVERRIDE} [{', '.join(map(_scalar, (host.zone, *search)))}]")
         if here is not None and key not in here:
-            lines += _ELSEWHERE
+            lines += _elsewhere(host.holders.get(key, 0))
         elif here is not None and (remote := [each for each in service.depends_on if each not in here]):
             lines.append(f"depends_on: {{{', '.join(f'{_scalar(each)}: {RESET} null' for each in remote)}}}")
         if lines:
             yield f"  {_scalar(key)}:"
             yield from (f"    {line}" for line in lines)
+
+
+def _elsewhere(holders: int) -> Iterator[str]:
+    """The profile keeps the image of another host's service away. The rest holds if a command names it."""
+    yield f"profiles: {OVERRIDE} [plait-elsewhere]"
+    yield f"scale: {holders}"
+    yield f"deploy: {OVERRIDE} {{replicas: {holders}}}"
+    yield from _PARKED if holders else ()
 
 
 def _scalar(text: str) -> str:

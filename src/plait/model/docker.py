@@ -12,6 +12,8 @@ from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Entity, Port
 _ID = re.compile(r"[0-9a-z]{12,64}\Z")
 _SANDBOX = re.compile(r".*/netns/[0-9a-f]{12}")
 
+OVERRIDE_FILE = "compose.plait.yaml"
+"""The file that moves a Compose project to Plait."""
 GATEWAY_BRIDGE = "docker_gwbridge"
 """The network that Docker adds to a container whose other networks have no gateway."""
 

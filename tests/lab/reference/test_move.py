@@ -99,6 +99,10 @@ class Folder:
             self.engine.docker("network", "ls", "--filter=type=custom", "--format={{.Driver}}").split()
         )
 
+    def has_slipped(self) -> bool:
+        status = self.run("sh", "-c", f"{plait_command()} status || true")
+        return "was started without compose.plait.yaml" in " ".join(status.split())
+
     def note(self) -> str:
         """Return the note in the database's anonymous volume, as the application reads it."""
         return self.engine.docker("exec", "notes-app-1", "wget", "-qO-", "http://db/data/note")
@@ -197,16 +201,41 @@ def test_a_user_of_f_is_told_the_command_and_a_slip_is_mended_by_the_next_move(n
     notes.run("sh", "-c", told)
     notes.compose(*files, "--file=compose.plait.yaml", "up", "-d")
     assert (notes.running(), notes.drivers()) == (before, {"plait"})
+    assert not notes.has_slipped()
     notes.compose(*files, "up", "-d")
+    wait_until(notes.has_slipped, "the status names the containers", timeout_s=60, every_s=1)
     notes.move()
+    wait_until(lambda: not notes.has_slipped(), "the status is clean", timeout_s=60, every_s=1)
     assert (set(notes.running()), notes.drivers(), notes.note()) == ({"app", "db"}, {"plait"}, "kept")
 
 
 def test_a_service_that_returns_to_its_host_finds_its_anonymous_volume(notes):
     assert "the data of service 'db' stays on this host" in notes.move("app")
     assert set(notes.running()) == {"app"}
+    notes.compose("up", "-d", "--remove-orphans", "app", "db")
+    assert notes.engine.docker("wait", "notes-db-1") != "0"
+    notes.move()
+    assert set(notes.running()) == {"app"}
     notes.move("--all")
     assert notes.note() == "kept"
+
+
+def test_containers_that_a_command_has_scaled_keep_their_anonymous_volumes(notes):
+    notes.compose("up", "-d", "--scale=db=2")
+    notes.engine.docker("exec", "notes-db-2", "sh", "-c", "echo second >/data/note")
+    for arguments in ((), ("--undo",)):
+        notes.move(*arguments)
+        assert notes.engine.docker("exec", "notes-db-2", "cat", "/data/note") == "second"
+    wait_until(lambda: not notes.has_slipped(), "the move back is no slip", timeout_s=60, every_s=1)
+
+
+def test_a_service_with_ndots_finds_the_other_host_s(notes, folders):
+    h2 = folders[1]
+    notes.move("db")
+    h2.write({"compose.override.yaml": "services: {app: {dns_opt: ['ndots:2'], dns_search: corp.example}}"})
+    h2.move("app")
+    assert "corp.example" in h2.engine.docker("exec", "notes-app-1", "cat", "/etc/resolv.conf")
+    assert h2.note() == "kept"
 
 
 def test_nothing_stops_when_the_move_is_refused(notes):

@@ -2,6 +2,7 @@
 
 import os
 import shlex
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -110,6 +111,7 @@ def move(
     from plait.compose.folder import find_folder
     from plait.compose.moving import Mover
     from plait.compose.obstacles import check_cluster
+    from plait.compose.override import HostFacts
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
@@ -117,15 +119,20 @@ def move(
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
     folder = find_folder(files, env_files, project_name, os.environ)
     mover = Mover(folder, remark)
+    tell_agent = partial(_tell_agent, session, mover.config.name, folder.path)
     if undo:
+        if not is_dry and not folder.override.exists():
+            tell_agent(())  # The user has moved it back by hand.
         plan = mover.plan_return()
     else:
         named = services if services or runs_all else None
-        plan = mover.plan_move(named, lambda config: session.run(partial(check_cluster, config)))
+        zone = session.in_file("dns_zone", str)[0] or HostFacts().zone
+        plan = mover.plan_move(named, lambda config: session.run(partial(check_cluster, config)), zone=zone)
     for each in plan.warnings:
         session.warn(each)
     if not is_dry:
         mover.carry_out(plan)
+        tell_agent(plan.overridden)
     if files and not undo:
         session.warn(
             f"with -f, Compose leaves Plait unless you add '-f {os.path.relpath(folder.override)}': "
@@ -236,6 +243,18 @@ def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
         asyncio.run(run(ovsdb=ovsdb, plugins=plugins, engine=engine))
     except (Unreachable, SocketUnusable) as error:
         raise click.ClickException(str(error)) from None
+
+
+def _tell_agent(session: Session, project: str, folder: Path, services: Sequence[str]) -> None:
+    """Let the agent report the containers of these services that lack the override file."""
+    from plait.agent.api.calls import CallFailed, call
+
+    try:
+        session.wait(
+            call(session.agent_socket, "moved", project=project, folder=str(folder), services=services)
+        )
+    except CallFailed as error:
+        session.warn(f"'plait status' does not know of this move: {error}")
 
 
 def _offer_networks() -> None:

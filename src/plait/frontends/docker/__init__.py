@@ -13,6 +13,7 @@ activation      Docker's socket, which is not used while a connection would star
 containers      follows Docker's events, and removes leftovers of crashes
 describing      an inspected container as the record that all engines share
 dns_servers     containers with DNS servers of their own
+moved           containers that have left the move of their Compose project
 service_labels  labels of a swarm's services, for the hosts of their tasks
 starting        the container that is starting
 refused         containers that Docker could not restart

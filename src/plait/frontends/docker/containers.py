@@ -12,6 +12,7 @@ leftover.
 
 import asyncio
 from contextlib import aclosing, suppress
+from typing import Any
 
 import msgspec
 import structlog
@@ -23,12 +24,14 @@ from plait.frontends.docker.describing import Describer, lacks_default_route, me
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, DockerEndpoints, key_of
 from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent
+from plait.frontends.docker.moved import MovedProject, MovedProjects
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import problem_of
 from plait.frontends.http import HttpError
+from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
 from plait.model.faults import Fault
@@ -70,6 +73,7 @@ class ContainerFollower:
         self._reconciler = attachments.containers
         self._describer = Describer(site, networks, endpoints, self._engine)
         self._dns_servers = DnsServers(site)
+        self._moved = MovedProjects(site)
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""
         self._started: set[str] = set()
@@ -93,6 +97,12 @@ class ContainerFollower:
             group.create_task(self._retry_failed())
             for queue in self._to_inspect:
                 group.create_task(self._inspect(queue))
+
+    async def note_move(self, request: dict[str, Any]) -> None:
+        """Answer the call of `plait docker move`. Raises NotNow."""
+        self._moved.put(read_call("moved", request, MovedProject))
+        for id in self._failed:
+            self._inspect_later(id)
 
     async def _listen(self) -> None:
         """For ever: read Docker's events and note the containers to inspect."""
@@ -280,6 +290,7 @@ class ContainerFollower:
         sharing = [(container, of_service), *((guest, {}) for of, guest in self._guests.values() if of == id)]
         members = [member_of(each, further, self._readiness(each)) for each, further in sharing]
         record, found = await self._describer.describe(container, members)
+        found += self._moved.problems(container.labels)
         problems = [each if isinstance(each, Fault) else problem_of(members[0], each) for each in found]
         if not record.endpoints:
             self._reconciler.forget(id)

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.part import Part
@@ -121,6 +122,9 @@ class DockerPlugin(Part):
             "/IpamDriver.RequestAddress": (AddressRequest, self._request_address),
             "/IpamDriver.ReleaseAddress": (PoolCall, self._release_address),
         }
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"moved": self._containers.note_move}
 
     async def run(self) -> None:
         """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
