@@ -5,6 +5,7 @@ from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import ConnectivityTester
+from plait.frontends.engines.foreign_interfaces import ForeignInterfaces
 from plait.frontends.engines.serving import ServiceReconciler
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.netavark import Netavark
@@ -18,6 +19,7 @@ def frontends(site: Site) -> list[Part]:
     parts = [
         attachments,
         attachments.containers,
+        ForeignInterfaces(site, attachments.containers),
         HostNetworks(site, attachments),
         ConnectivityTester(site, attachments),
         ServiceReconciler(site),

@@ -57,6 +57,8 @@ REFUSALS = (IntentError, Invalid, StoreError, LinkUnusable)
 TROUBLE = (IntentError, Invalid, StoreError, OSError)
 """Errors that removing an endpoint may raise; the removal is tried again."""
 
+_INTERNAL_METRIC = 2000
+"""The default route of an internal network loses against that of a bridge, which podman may add later."""
 _SEE_STATUS = "'plait status' shows what is missing"
 _MEETS_WITHIN_S = 2.0
 _LET_GO_WITHIN_S = 1.0
@@ -354,7 +356,11 @@ class Attachments(Part):
         """
         if isinstance(wanted.link, Veth) and wanted.link.namespace is not None:
             is_way_out = bool(wanted.published) or await self._is_way_out(attached.port)
-            set_up = partial(links.set_up, namespace=wanted.link.namespace, is_way_out=is_way_out)
+            network = Lens(self._site.engine.view).network(attached.port.network)
+            metric = _INTERNAL_METRIC if network is not None and network.is_internal else 0
+            set_up = partial(
+                links.set_up, namespace=wanted.link.namespace, is_way_out=is_way_out, metric=metric
+            )
             await to_its_end(partial(set_up, wanted.link.interface, attached.config.end))
 
     async def _is_way_out(self, port: Port) -> bool:

@@ -398,15 +398,20 @@ def name_in(message: bytes) -> str:
 
 
 def set_up(
-    interface: str, end: End, *, namespace: str | Path | None = None, is_way_out: bool = False
+    interface: str,
+    end: End,
+    *,
+    namespace: str | Path | None = None,
+    is_way_out: bool = False,
+    metric: int = 0,
 ) -> None:
     """Configure an endpoint's interface and bring it up; parts that are configured already are no error.
 
     If another interface already has a route to the same prefix, it keeps it, unless this one `is_way_out`.
-    Raises LinkUnusable.
+    `metric` is that of its routes; 0: the kernel's usual one. Raises LinkUnusable.
     """
     try:
-        _within(namespace, lambda: _set_up(interface, end, REPLACE if is_way_out else EXCLUSIVELY))
+        _within(namespace, lambda: _set_up(interface, end, REPLACE if is_way_out else EXCLUSIVELY, metric))
     except OSError as error:
         where = f" in {namespace}" if namespace is not None else ""
         raise LinkUnusable(f"interface {interface!r}{where} can't be set up: {_reason(error)}") from None
@@ -433,7 +438,7 @@ def set_alias(device: str, alias: str) -> None:
         ) from None
 
 
-def _set_up(interface: str, end: End, if_routed: int) -> None:
+def _set_up(interface: str, end: End, if_routed: int, metric: int) -> None:
     has_v6 = any(":" in address for address in end.addresses)
     for setting, value in {**_SETTINGS, **({"disable_ipv6": "0"} if has_v6 else {})}.items():
         path = _SYSCTL / interface / setting
@@ -450,7 +455,7 @@ def _set_up(interface: str, end: End, if_routed: int) -> None:
     for route in end.routes:
         gateway = ipaddress.ip_address(route.gateway)
         is_near = any(gateway in network for network in near)
-        _add_route(index, route, if_routed, flags=0 if is_near else _RTNH_F_ONLINK)
+        _add_route(index, route, if_routed, flags=0 if is_near else _RTNH_F_ONLINK, metric=metric)
 
 
 def _add_address(index: int, address: str) -> None:
@@ -463,11 +468,12 @@ def _add_address(index: int, address: str) -> None:
     request_change(_RTM_NEWADDR, CREATE | REPLACE, head + fields)
 
 
-def _add_route(index: int, route: Route, if_routed: int, *, flags: int) -> None:
+def _add_route(index: int, route: Route, if_routed: int, *, flags: int, metric: int) -> None:
     to = ipaddress.ip_network(route.destination)
     gateway = ipaddress.ip_address(route.gateway)
     head = _ROUTE.pack(_family(to.version), to.prefixlen, 0, 0, _MAIN, _STATIC, 0, _UNICAST, flags)
     fields = attribute(_RTA_GATEWAY, gateway.packed) + attribute(_RTA_OIF, struct.pack("=I", index))
+    fields += attribute(_RTA_PRIORITY, struct.pack("=I", metric))
     if to.prefixlen:
         fields += attribute(_RTA_DST, to.network_address.packed)
     try:

@@ -1,15 +1,21 @@
 """podman's containers get out and are published without an option, as on podman's own bridge."""
 
 import os
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from subprocess import CompletedProcess
 
+import dns.message
+import dns.query
 import pytest
 from tests.lab.docker.containers import page
+from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 from tests.lab.docker.outage import Outage
 from tests.lab.frontends.runtimes import Podman
 from tests.lab.frontends.test_plugging import nothing_is_left
 from tests.lab.frontends.test_runtimes import folder, root
-from tests.lab.host_uplink.conftest import Servers
+from tests.lab.host_uplink.conftest import Servers, plait, problems
+from tests.lab.host_uplink.edge import Box
 from tests.lab.host_uplink.servers import is_free, serving
 from tests.lab.podman.conftest import Podmans, podmans
 from tests.lab.podman.machine import ROOT
@@ -19,6 +25,7 @@ from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
+from plait.net.namespaces import inside
 
 __all__ = ["folder", "podmans", "root"]
 
@@ -81,3 +88,62 @@ def test_a_container_gets_out_and_is_published(lab: Lab, podmans: Podmans, netwo
     for name in networks:
         wait_until(lambda name=name: nothing_is_left(lab, name), "nothing is left")
         remove(lab, podmans, name)
+
+
+def is_mixed_until_it_leaves_the_bridge(lab: Lab, podman: Callable[..., CompletedProcess[str]]) -> None:
+    """The container `mixed` has a security group, and is on the bridge `br` and in an internal network."""
+    h1, said = lab.host("h1"), "container 'mixed' is also on 'eth"
+    box = Box(Path(podman("inspect", "--format={{.NetworkSettings.SandboxKey}}", "mixed").stdout.strip()))
+
+    def resolves() -> bool:
+        query = dns.message.make_query(OWN_NAMES[0], "A")
+        return bool(inside(box.namespace, lambda: dns.query.udp(query, "10.66.0.1", 10)).answer)
+
+    wait_until(lambda: said in problems(h1), "status warns", timeout_s=60, every_s=1)
+    assert said in plait(h1, "who", "mixed")
+    assert "via 10.67.0.1" in box.run(f"ip route get {FAR_V4}")
+    with dns_server(lab.provider.far):
+        assert resolves()
+        assert not podman("network", "disconnect", "br", "mixed").returncode
+        wait_until(lambda: not resolves(), "it is internal again", timeout_s=60, every_s=1)
+    wait_until(lambda: said not in problems(h1), "the warning ends", timeout_s=60, every_s=1)
+
+
+MIXED = "--detach", "--name=mixed", "--network=inner", "--network=br", "--label=plait.groups=inner"
+
+
+@pytest.fixture
+def inner(lab: Lab) -> Iterator[None]:
+    h1 = lab.host("h1")
+    plait(h1, "network", "create", "inner", "--subnet=10.66.0.0/24", "--internal")
+    plait(h1, "group", "create", "inner")
+    yield
+    wait_until(lambda: nothing_is_left(lab, "inner"), "nothing is left")
+    plait(h1, "network", "delete", "inner", "--force")
+    plait(h1, "group", "delete", "inner")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("inner")
+def test_a_bridge_of_cni_is_noticed_and_keeps_the_default_route(lab: Lab, root: Path, folder: Path) -> None:
+    ipam = {"type": "static", "addresses": [{"address": "10.67.0.2/24", "gateway": "10.67.0.1"}]}
+    bridge = {"type": "bridge", "bridge": "cni-podman9", "ipam": ipam | {"routes": [{"dst": "0.0.0.0/0"}]}}
+    plugins = {"inner": [{"type": "plait-cni", "network": "inner"}], "br": [bridge]}
+    with Podman(lab.host("h1"), folder / "h1", root, plugins) as podman:
+        started = podman.run(*MIXED, command="sleep 600")
+        assert not started.returncode, started.stderr
+        is_mixed_until_it_leaves_the_bridge(lab, podman)
+
+
+@pytest.mark.skipif(ROOT not in os.environ, reason="needs netavark's plugins: 'make engines' fetches them")
+@pytest.mark.usefixtures("inner")
+def test_a_bridge_of_netavark_is_noticed_and_keeps_the_default_route(
+    lab: Lab, podmans: Podmans, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    podman = podmans["h1"]
+    monkeypatch.setenv("NETAVARK_FW", "none")
+    podman.create("inner", "--internal")
+    podman.ok("network", "create", "--disable-dns", "--subnet=10.67.0.0/24", "br")
+    podman.ok(*podman.run(*MIXED, command="sleep 600"))
+    is_mixed_until_it_leaves_the_bridge(lab, podman)
+    podman.ok("rm", "--force", "--time", "0", "mixed")

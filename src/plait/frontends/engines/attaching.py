@@ -50,8 +50,9 @@ async def attach(
     port, id = attached.port, attached.port.namespace or key
     member = Member(name=next(iter(wanted.port.aliases), port.name))
     new = Container(id=id, members=(member,), workload=settings.workload, namespace=port.namespace or "")
-    known = reconciler.containers.get(id, new).endpoints
-    others = (each for each in known if each.port != port.id and own.records.port(each.port))
+    known = reconciler.containers.get(id, new)
+    new = replace(new, foreign_networks=known.foreign_networks, has_foreign_egress=known.has_foreign_egress)
+    others = (each for each in known.endpoints if each.port != port.id and own.records.port(each.port))
     endpoint = ContainerEndpoint(port=port.id, project=port.project, network=network.id, options=settings)
     try:
         refusals = await reconciler.put(replace(new, endpoints=(*others, endpoint)))

@@ -69,6 +69,7 @@ class ContainerReconciler(Part):
 
     def __init__(self, site: Site) -> None:
         self.tasks: TaskServices | None = None
+        self.has_new_namespace = asyncio.Event()
         self._site = site
         self._own = site.own
         self._records = site.own.records
@@ -97,6 +98,11 @@ class ContainerReconciler(Part):
         refusals = await self._apply(tracked, may_rename=True)
         self._reconcile_later(container.id)
         return refusals
+
+    def put_later(self, container: Container) -> None:
+        """Replace a container's record, and apply it soon."""
+        self._set(container)
+        self._reconcile_later(container.id)
 
     def forget(self, id: str) -> None:
         """Drop a container that has ended."""
@@ -133,6 +139,8 @@ class ContainerReconciler(Part):
         return id in self._tracked and bool(self._tracked[id].unknown)
 
     def _set(self, container: Container) -> _Tracked:
+        if container.namespace and container.id not in self._tracked:
+            self.has_new_namespace.set()
         tracked = self._tracked.setdefault(container.id, _Tracked(container))
         tracked.container = container
         self._records.note(_NOTES, container.id, container)
@@ -226,17 +234,16 @@ class ContainerReconciler(Part):
         """
         port = port_of(self._site, wanted.endpoint)
         ports, aliases = self._own.intent(port.project).ports, wanted.aliases
-        if aliases is None:
-            return
-        labelled = tuple(sorted(wanted.labelled.union(port.labelled)))
         settings = PortSettings(
-            aliases=aliases,
-            workload=container.workload,
-            labelled=labelled,
-            foreign_networks=container.foreign_networks,
-            has_foreign_egress=container.has_foreign_egress,
-            is_secondary=wanted.endpoint != container.endpoints[0],
+            foreign_networks=container.foreign_networks, has_foreign_egress=container.has_foreign_egress
         )
+        if aliases is not None:
+            settings |= PortSettings(
+                aliases=aliases,
+                workload=container.workload,
+                labelled=tuple(sorted(wanted.labelled.union(port.labelled))),
+                is_secondary=wanted.endpoint != container.endpoints[0],
+            )
         if aliases and port.name != aliases[0] and (may_rename or not port.aliases):
             with suppress(Taken, Invalid):
                 await ports.set(port.id, **settings | {"name": aliases[0]})
