@@ -8,10 +8,14 @@ from pathlib import Path
 
 from plait.compose.client import Config, Container, Network, docker
 from plait.frontends.engines import labels, options
+from plait.frontends.engines.provisioning import CHOSEN_V4
 from plait.intent import Intent, NotFound
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.docker import OVERRIDE_FILE
+from plait.net.firewall import docker_user, listing
+
+_POOL = str(CHOSEN_V4[0])
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +85,25 @@ def check_strangers(networks: Collection[str], others: Iterable[Container]) -> N
                 f"container {container.name} is in network {network}, but is no service of the project",
                 f"remove it, or run 'docker network disconnect {network} {container.name}'",
             )
+
+
+def check_firewall(networks: Iterable[Network]) -> Iterator[str]:
+    """Refuse a new subnet for a bridge that iptables closes by its present one; warn of other rules."""
+    tables = listing.read()
+    for network in networks:
+        present = docker(
+            "network", "inspect", "--format={{range .IPAM.Config}}{{.Subnet}} {{end}}", network.name
+        )
+        kept = {pool.get("subnet") for pool in network.ipam.config}
+        for subnet in (each for each in present.split() if each not in kept and ":" not in each):
+            for rule in docker_user.left_behind(tables, subnet, _POOL):
+                problem = (
+                    f"firewall rule '{rule}' would miss network {network.name}: keep {subnet} by the "
+                    f"network's ipam.config, or add the same rule for {_POOL}"
+                )
+                if docker_user.is_refusal(rule):
+                    raise Invalid(problem)
+                yield problem
 
 
 async def check_cluster(config: Config, intent: Intent) -> ClusterFacts:

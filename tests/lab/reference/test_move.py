@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests.lab.host_uplink.edge import rules
 from tests.lab.reference.images import EXAMPLE
 from tests.lab.reference.judge import observe
 from tests.lab.reference.shop import PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
@@ -251,6 +252,12 @@ def test_nothing_stops_when_the_move_is_refused(notes):
     refused("needs 'app' on its own host", "sidecar")
     refused("compose.override.yaml: name all its files", "-f", "compose.yaml")
     refused("another value of KEY", KEY="other")
+    closing = "-d 172.16.0.0/12 -p tcp --dport 80 -j DROP"
+    with rules(host := notes.engine.host, "DOCKER-USER", closing):
+        refused("-j DROP' would miss network notes_default")
+        twin = closing.replace("172.16.0.0/12", "10.0.0.0/8 -m comment --comment Plait")
+        with rules(host, "DOCKER-USER", twin), rules(host, "INPUT", "-s 172.16.0.0/12 -j ACCEPT"):
+            assert "-j ACCEPT' would miss" in notes.move("--dry-run")
     for says, network in {
         "ip_range": {"ipam": {"config": [{"subnet": "10.9.0.0/24", "ip_range": "10.9.0.128/25"}]}},
         "enable_icc": {"driver_opts": {"com.docker.network.bridge.enable_icc": "false"}},

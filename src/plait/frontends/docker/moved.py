@@ -1,7 +1,7 @@
 """The Compose projects that `plait docker move` has moved, and their containers that have left the move.
 
-With `-f`, or in a subfolder, Compose ignores the list of files in `.env`. It then starts other hosts' services
-here, or returns to a bridge. The agent can't read users' folders, so the command names its project in a call.
+With `-f`, or in a subfolder, Compose ignores the list of files in `.env`. It then starts other hosts'
+services here, or returns to a bridge. The agent can't read users' folders, so the command calls it.
 """
 
 from collections.abc import Iterator, Mapping

@@ -39,6 +39,28 @@ def bridges(tables: Iterable[Table]) -> frozenset[str]:
     return frozenset(found[1] for rule in rules if (found := _INTO_BRIDGE.fullmatch(rule)))
 
 
+def left_behind(tables: Iterable[Table], former: str, pool: str) -> Iterator[str]:
+    """Yield the operator's rules for a `former` subnet that lack a twin for the `pool` of its successor."""
+    for chain in (chain for table in tables if table.name == "filter" for chain in table.chains.values()):
+        if chain.name == CHAIN or not chain.name.startswith("DOCKER"):
+            twins = {shape for rule in chain.rules for shape, at in _shapes(rule) if at.covers(span(pool))}
+            for rule in chain.rules:
+                if any(at.overlaps(span(former)) and shape not in twins for shape, at in _shapes(rule)):
+                    yield rule
+
+
+def is_refusal(rule: str) -> bool:
+    return not {"DROP", "REJECT"}.isdisjoint(_values(rule, "-j"))
+
+
+def _shapes(rule: str) -> Iterator[tuple[str, Span]]:
+    """Yield each prefix of a rule, behind the rule's text without it."""
+    bare = re.sub(r" -m comment --comment \S*", "", _QUOTED.sub("", rule))
+    for found in re.finditer(r"(?<= -[sd] )\S+", bare):
+        with suppress(ValueError):
+            yield bare[: found.start()] + bare[found.end() :], span(str(ip_network(found[0], strict=False)))
+
+
 def missing_translated(rules: Sequence[str], prefix: str, ports: Collection[int]) -> Iterator[str]:
     """Yield the rules for a subnet or for its containers' own `ports`, which the switch's NAT hides."""
     for rule in rules:
