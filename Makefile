@@ -207,13 +207,13 @@ removals:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(PYTEST) --slow -n 0 tests/lab/fast_path/test_removals.py
 
-# Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30).
+# Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30, KERNEL=yes).
 uplink:
 	@scripts/setup
 	@[ -d .venv/testcontainers ] || .venv/bin/python -m pip install -q --target .venv/testcontainers testcontainers
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) TESTCONTAINERS_PATH=$(CURDIR)/.venv/testcontainers \
 		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
-		$(PYTEST) --slow -n 0 tests/lab/host_uplink $(PYTEST_ARGS)
+		$(if $(KERNEL),scripts/kernel,$(PYTEST) --slow -n 0) tests/lab/host_uplink $(PYTEST_ARGS)
 
 # Test service chains with Suricata and the OpenFlow controller Faucet.
 chains:
