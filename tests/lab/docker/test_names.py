@@ -68,6 +68,7 @@ def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("store", ["store"])
 def test_a_container_whose_server_is_a_service_finds_other_hosts_names(
     engines: Engines, network: MakeNetwork
 ) -> None:
