@@ -82,7 +82,7 @@ def remove_from_kernel(owner: str) -> None:
 def _engines_bridges(named: frozenset[str]) -> tuple[str, ...]:
     """Return the bridges of container engines. Their networks are isolated from all others."""
     bridges = (name for name, each in links.states().items() if each.kind == "bridge")
-    named -= link.default_devices()  # Docker can also use the bridge that is the host's way out.
+    named -= link.default_devices()  # Docker can also use the bridge of the host's default route.
     return tuple(sorted(each for each in bridges if each in named or _ENGINES_BRIDGE.fullmatch(each)))
 
 
