@@ -10,6 +10,7 @@ Kubernetes has the wanted state, and the store the state in force. The controlle
 leader reads both anew. Without a leader, running pods keep their rules and new pods wait.
 
 cli.py         the command `plait-kubernetes`
+credentials.py the node's files in the controller's pod
 node.py        a node's set-up; manifests.py: the controller's Deployment; plugin.py: CNI inside a machine
 controller.py  the election, and the loop of a leader
 sync/          the writes that make the store equal to the specs

@@ -6,6 +6,8 @@ Rule 2: a watch is renewed every minute, because a dead connection is silent.
 """
 
 import asyncio
+import os
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -22,6 +24,7 @@ from lightkube.generic_resource import create_global_resource, create_namespaced
 from lightkube.models.core_v1 import EventSource, ObjectReference
 from lightkube.models.meta_v1 import ObjectMeta
 from lightkube.resources import core_v1
+from msgspec.structs import replace
 
 from plait.model.checks import Invalid
 from plait.retry import Retry
@@ -30,6 +33,8 @@ from plait_kubernetes.objects import KINDS, MAX_TEXT, Cluster, Node, Object, Pod
 log = structlog.get_logger("plait.kubernetes")
 
 NAME = "plait-kubernetes"
+SERVERS = "PLAIT_KUBERNETES_SERVERS"
+"""The variable of a controller's pod that has the URLs of all API servers."""
 _PAGE = 500
 _RENEW_S = 60
 Kind = TypeVar("Kind", bound=Object)
@@ -48,6 +53,12 @@ class Api:
             config = KubeConfig.from_env() if kubeconfig is None else KubeConfig.from_file(kubeconfig)
             # A proxy in the environment is meant for the internet.
             self._client = AsyncClient(config, trust_env=False)
+            first = self._client.config
+            self._spares = deque(
+                AsyncClient(first._replace(cluster=replace(first.cluster, server=each)), trust_env=False)
+                for each in os.environ.get(SERVERS, "").split()
+                if each != self.server
+            )
         except (
             ConfigError,
             OSError,
@@ -60,13 +71,25 @@ class Api:
             raise Invalid(
                 f"the kubeconfig can't be used ({error}): name a valid one with --kubeconfig"
             ) from None
-        self.server: str = self._client.config.cluster.server
+
+    @property
+    def server(self) -> str:
+        return str(self._client.config.cluster.server)
 
     async def close(self) -> None:
-        await self._client.close()
+        for each in (self._client, *self._spares):
+            await each.close()
 
     async def probe(self) -> None:
-        """Return if this client may list every kind."""
+        """Return if this client may list every kind. After a failure, it uses the next of `SERVERS`."""
+        try:
+            await self._list_each_kind()
+        except ApiFailed:
+            self._spares.append(self._client)
+            self._client = self._spares.popleft()
+            raise
+
+    async def _list_each_kind(self) -> None:
         with self._asking():
             for kind in KINDS:
                 async for _ in self._client.list(_resource(kind), namespace=_everywhere(kind), chunk_size=1):

@@ -20,9 +20,9 @@ from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.operations.results import detailed
 from plait.store.api import StoreError
-from plait.tasks import closed_after
+from plait.tasks import closed_after, until_one_ends
 from plait_kubernetes import network, plugin
-from plait_kubernetes.api import NAME, Api, ApiFailed
+from plait_kubernetes.api import NAME, SERVERS, Api, ApiFailed
 
 _KUBELETS = Path("/etc/kubernetes/kubelet.conf")
 _FILE = click.Path(path_type=Path, dir_okay=False)
@@ -107,12 +107,16 @@ def manifests(session: Session, kubeconfig: Path | None, image: str | None) -> N
 @_kubeconfig
 def controller(session: Session, kubeconfig: Path | None) -> None:
     """Keep Plait's security groups and services equal to Kubernetes. Several controllers elect one."""
+    from plait.cluster.files import of_store
     from plait_kubernetes.controller import run
+    from plait_kubernetes.credentials import until_outdated
+
+    files = of_store(session.store_url) if SERVERS in os.environ else None
 
     async def work(intent: Intent) -> None:
         intent.load()
         async with closed_after(Api(kubeconfig)) as api:
-            await run(api, intent)
+            await until_one_ends(run(api, intent), *([until_outdated(files)] if files else ()))
 
     log.configure()
     try:
