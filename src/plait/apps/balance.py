@@ -215,7 +215,9 @@ def _chosen(
         return
     port, number = numbered
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
-    choose = hashed(service, port, len(by_slot), basis=0)
+    # A hash reads the source port, so the datapath has no cached flow for any new connection.
+    only, *more = set(by_slot) - {None}
+    choose = hashed(service, port, len(by_slot), basis=0) if more else LINK.set(by_slot.index(only))
     new = instructions(apply(choose), goto(Table.SLOT))
     yield flow(Table.BACKEND, NEW_PRIORITY, match(**ip, **NEW, **SERVICE.is_(number)), new)
     for slot, target in enumerate(by_slot):
