@@ -51,7 +51,7 @@ from plait.model.messages import Message
 from plait.model.policy import GROUPS_CONTAINERS
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
-from plait.model.tunnels import ANSWERS_PROBES, RETURNS_ECHOES
+from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
 from plait.model.view.records import Key
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
 from plait.reach.api import Interest
@@ -352,6 +352,7 @@ class Driver:
             underlay = shaper.fit_underlay(underlay)
         for user in self.parts.of(UnderlayPart):
             user.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
+        offloads = (OFFLOADS,) if self.config.offload and bridge.datapath_type != USERSPACE else ()
         here = LiveHost(
             name=self.config.host,
             vtep=underlay.address,
@@ -360,7 +361,11 @@ class Driver:
             datapath=bridge.datapath_type,
             version=__version__,
             fast_path="off",
-            abilities=(*_ABILITIES, *(ability for part in self.parts for ability in part.abilities)),
+            abilities=(
+                *_ABILITIES,
+                *offloads,
+                *(ability for part in self.parts for ability in part.abilities),
+            ),
             uplinks=tuple(sorted({mapping.physical for mapping in self.config.bridge_mappings})),
         )
         for part in self.parts:

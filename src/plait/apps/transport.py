@@ -27,13 +27,14 @@ from collections.abc import Iterator
 
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import from_vtep, to_vtep, version_of
+from plait.flows.matches import IP_TYPES, from_vtep, to_vtep, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
-from plait.flows.registers import FROM_TUNNEL, NETWORK, TUNNEL_PORT
+from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, TUNNEL_PORT
 from plait.model.entities import Network, Transport
+from plait.model.tunnels import OFFLOADS
 from plait.model.view.lens import Lens
-from plait.wire.internet import ETHERNET_HEADER_BYTES
+from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_TCP
 from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, set_field
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import ECHO_MAC, MAC, MIN_BYTES
@@ -76,15 +77,24 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
-    """Yield the flow for packets that leave this host in `network`."""
+    """Yield the flows for packets that leave this host in `network`."""
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
         return
-    fits = check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))
-    sent = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), fits)
-    yield flow(
-        Table.TRANSPORT, 100, match(**NETWORK.is_(network.vni)), instructions(sent, goto(Table.ENCAPSULATE))
-    )
+
+    def sent(fits: bytes) -> bytes:
+        chosen = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), fits)
+        return instructions(chosen, goto(Table.ENCAPSULATE))
+
+    inside = NETWORK.is_(network.vni)
+    yield flow(Table.TRANSPORT, 100, match(**inside), sent(check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))))
+    here = lens.here()
+    # Endpoints of other networks may have a larger MTU than the tunnel.
+    if here is not None and OFFLOADS in here.abilities and network.physical is None and not network.is_direct:
+        # tc takes no flow that may hand a packet to the agent. TCP's ends agree on a size that fits both.
+        for eth_type in IP_TYPES:
+            tcp = match(**inside, eth_type=eth_type, ip_proto=PROTO_TCP)
+            yield flow(Table.TRANSPORT, 110, tcp, sent(OVERSIZE.set(0)))
 
 
 def bfd(lens: Lens, id: str) -> Iterator[Flow]:

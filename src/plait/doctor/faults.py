@@ -94,6 +94,16 @@ PORT_LIMITS_OFF = _warning(
     "see what they need in docs/reference/port-limits.md and restart the agent, or set option "
     "port_first_packets_per_s = 0",
 )
+OFFLOAD_OFF = _warning(
+    "offload-off",
+    "option offload is set, but Open vSwitch offloads nothing",
+    "use the kernel's datapath with other_config:hw-offload=true, or remove the option",
+)
+OFFLOAD_UNPREPARED = _warning(
+    "offload-unprepared",
+    "Open vSwitch has hw-offload=true, but can't offload packets into tunnels",
+    "set option offload = true",
+)
 COMMAND_MISSING = FaultKind("command-missing", "the command {tool} is missing", "install {package}")
 MODULE_MISSING = FaultKind(
     "module-missing",

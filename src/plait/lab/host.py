@@ -68,7 +68,8 @@ class LabHost:
     def start(self) -> None:
         """Bring up the link's host side, Open vSwitch and the underlay address; the agent is another step."""
         self.directory.mkdir()
-        self.switch.start(*self._bridges().split())
+        offload = "set open_vswitch . other_config:hw-offload=true other_config:tc-policy=skip_hw --"
+        self.switch.start(*(offload.split() if self._settings.offload else ()), *self._bridges().split())
         self._give_underlay_address()
 
     def _bridges(self) -> str:
@@ -133,6 +134,7 @@ class LabHost:
             "metadata_addresses": ",".join(METADATA_ADDRESSES),
             "log_format": "json",
             **uplinks,
+            **({"offload": True} if self._settings.offload else {}),
             **(cluster_options() if self._settings.cluster else self._quiet_options()),
         }
 

@@ -86,6 +86,7 @@ class Lab:
         are_nat_ports_random: bool = False,
         provider: bool = False,
         cluster: bool = False,
+        offload: bool = False,
         persistent: bool = False,
     ) -> "Lab":
         """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py), and `provider`
@@ -96,6 +97,7 @@ class Lab:
         `fast_path` None: unless the variable PLAIT_LAB_FAST_PATH is "off", for a whole run of tests. Likewise
         `store` None: the variable PLAIT_LAB_STORE, or else "etcd" with `cluster` and "sqlite" without.
         `userspace`: use the userspace datapath even if the kernel has one.
+        `offload`, or PLAIT_LAB_OFFLOAD=on: the kernel's datapath offloads its flows to tc, in software.
 
         Leftovers of killed labs are removed first; on error nothing is left.
 
@@ -124,6 +126,7 @@ class Lab:
             are_nat_ports_random=are_nat_ports_random,
             provider=provider,
             cluster=cluster,
+            offload=is_in_kernel and (offload or os.environ.get("PLAIT_LAB_OFFLOAD") == "on"),
         )
         require(*(("wg", "wireguard-go", "nft") if wanted.encryption else ()))
         require(*(("nft",) if wanted.provider else ()))

@@ -23,6 +23,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     `hidden`: how many hosts, the last ones, are behind a NAT each; `are_nat_ports_random`: it shows them at
     another port to each host. `provider`: whether the fabric is the hosts' gateway (`provider.py`).
     `cluster`: whether hosts are configured as by `plait cluster init`.
+    `offload`: whether the switches offload their flows to tc, in software.
     Addresses of the underlay are the same in every lab: each has a fabric of its own.
     """
 
@@ -44,6 +45,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     are_nat_ports_random: bool = False
     provider: bool = False
     cluster: bool = False
+    offload: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")

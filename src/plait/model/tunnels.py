@@ -23,6 +23,8 @@ Other overlays have 4789 (Docker, Calico), 8472 (flannel, Cilium) and 6081 (OVN,
 
 ANSWERS_PROBES = "answers probes"
 """The ability of an agent to answer the probes of `plait doctor`."""
+OFFLOADS = "offloads"
+"""The ability of a host whose switch gives its cached flows to tc."""
 RETURNS_ECHOES = "returns echoes"
 """The ability of a host's switch to return echoes, whether its agent probes other hosts or not."""
 

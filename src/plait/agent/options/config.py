@@ -103,6 +103,10 @@ class Config(
         self.check_metrics()
         self._check_udp_ports()
         self._check_direct()
+        if self.offload and (rate := self.port_first_packets_per_s):
+            raise ConfigError(
+                f"option port_first_packets_per_s = {rate} does nothing with offload", "remove one of the two"
+            )
 
     @property
     def direct_link(self) -> DirectLink | None:

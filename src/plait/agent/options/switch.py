@@ -122,6 +122,14 @@ class SwitchOptions:
             "`port_first_packets_per_s = 0`.",
         ),
     ] = FastPathMode.AUTO
+    offload: Annotated[
+        bool,
+        Option(
+            "Set this where Open vSwitch has `hw-offload=true`. TCP then enters tunnels without a check of "
+            "its size, and ports have no frame limits, because tc can take neither "
+            "(see docs/how-to/offload.md).",
+        ),
+    ] = False
     bridge_mappings: Annotated[
         tuple[BridgeMapping, ...],
         Option(
@@ -135,6 +143,11 @@ class SwitchOptions:
 
     def check_switch(self) -> None:
         """Raises ConfigError."""
+        if self.offload and self.datapath is Datapath.NETDEV:
+            raise ConfigError(
+                "option offload does nothing with datapath = 'netdev', because tc serves only the kernel's",
+                "remove one of the two",
+            )
         if self.port_io is PortIo.AFXDP and self.datapath is Datapath.SYSTEM:
             raise ConfigError(
                 "option port_io = 'afxdp' does nothing with datapath = 'system', where the kernel reads the "

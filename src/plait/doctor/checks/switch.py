@@ -2,9 +2,10 @@
 
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from plait.agent.options.switch import Datapath
 from plait.agent.switch.access import version_problem
@@ -12,6 +13,7 @@ from plait.agent.switch.conntrack import conntrack_usage
 from plait.agent.switch.datapath import NOT_TAKEN
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results, Skipped
+from plait.doctor.offload import offloaded_bytes
 from plait.model import components
 from plait.net.appctl import appctl
 from plait.net.netlink import has_kernel_datapath, takes_missed_packets
@@ -74,9 +76,13 @@ async def conntrack(facts: Facts) -> Results:
         yield Finding(kind(count=count, limit=limit, command=sysctl))
 
 
+def _other_config(index: SwitchIndex) -> Mapping[Any, object]:
+    return as_map(index.root[1].get("other_config")) if index.root else {}
+
+
 def _settings(index: SwitchIndex, version: str) -> Iterator[Finding]:
     """Source: ovs-vswitchd.conf.db(5), table Open_vSwitch."""
-    settings = as_map(index.root[1].get("other_config")) if index.root else {}
+    settings = _other_config(index)
     number = tuple(int(part) for part in re.findall(r"\d+", version)[:2])
     is_userspace = any(index.datapath_type(each) == USERSPACE for each in index.bridges)
     if (
@@ -119,6 +125,11 @@ async def datapath(facts: Facts) -> Results:
         yield Finding(components.KERNEL_DATAPATH.quoting(NOT_TAKEN))
     if is_userspace and config.datapath is Datapath.AUTO and has_kernel_datapath():
         yield Finding(faults.DATAPATH_SLOW(bridge=config.bridge))
+    is_offloading = not is_userspace and _other_config(facts.need_database()).get("hw-offload") == "true"
+    if is_offloading:
+        yield str(await offloaded_bytes(config.ovs_rundir))
+    if is_offloading != config.offload:
+        yield Finding(faults.OFFLOAD_UNPREPARED() if is_offloading else faults.OFFLOAD_OFF())
     here = facts.living.get(config.host)
     if is_userspace and here is not None and here.fast_path:
         yield f"fast path {here.fast_path}"

@@ -9,6 +9,7 @@ Rule 2: with a rate of 0 no guard is loaded, and an earlier agent's is removed.
 Rule 3: the frames of subports count against their parent, whose device they share.
 Rule 4: a port that forwards the frames of others for a feature has no limit.
 Rule 5: by default, new flows are free while all ports are of one project, as they are on a bridge.
+Rule 6: offload counts as a rate of 0, because Open vSwitch then owns the qdisc of each device.
 """
 
 import asyncio
@@ -170,7 +171,7 @@ class FrameGuards(DevicePart, UnderlayPart):
             return
         programs, is_kernel = self._fast_path.programs, not is_userspace
         self._state, self._is_kernel = "off", is_kernel
-        if not self._rates.port_per_s:
+        if not self._rates.port_per_s or (is_kernel and self._driver.config.offload):
             return
         try:
             loaded = Guard.alone(is_kernel=is_kernel) if programs is None else programs.guard

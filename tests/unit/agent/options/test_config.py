@@ -137,6 +137,8 @@ def test_settings_of_the_command_line_may_stand_in_the_same_file(file: Path) -> 
         ('host = "a/b"\n', "option host 'a/b' is not a name"),
         ('bridge = "much-too-long-name"\n', "option bridge: .*not a Linux interface name"),
         ('port_io = "afxdp"\ndatapath = "system"\n', "does nothing with datapath = 'system'"),
+        ('offload = true\ndatapath = "netdev"\n', "does nothing with datapath = 'netdev'"),
+        ("offload = true\nport_first_packets_per_s = 9\n", "port_first_packets_per_s = 9 does nothing"),
         ('port_io = "dpdk"\n', "takes packet or afxdp"),
         ('underlay_address = "here"\n', "option underlay_address 'here' is not an IPv4 or IPv6 address"),
         ("host = \n", "is not TOML"),
