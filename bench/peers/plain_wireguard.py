@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 
 from plait.lab import netns
+from plait.lab.endpoint import Endpoint
 from plait.lab.engine import Engine
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
@@ -23,12 +24,20 @@ _VXLAN_BYTES = 50
 
 def route_over_wireguard(engines: Sequence[Engine], stack: ExitStack) -> None:
     """Give two engines the network `NETWORK`, and connect its two parts until `stack` closes."""
-    hosts = [engine.host for engine in engines]
-    keys = {host.name: wireguard.new_key() for host in hosts}
-    for engine, other in zip(engines, reversed(hosts), strict=True):
+    for engine in engines:
         host, device = engine.host, _device(engine.host)
         mtu = f"com.docker.network.driver.mtu={MTU_BYTES}"
         engine.docker("network", "create", "--subnet", _SUBNET.format(host.index), "--opt", mtu, NETWORK)
+        host.run("iptables", "-I", "DOCKER-USER", "-i", device, "-j", "ACCEPT")
+        host.run("iptables", "-t", "nat", "-I", "POSTROUTING", "-o", device, "-j", "RETURN")
+    connect([engine.host for engine in engines], stack)
+
+
+def connect(hosts: Sequence[LabHost], stack: ExitStack) -> None:
+    """Route the subnets of two hosts over WireGuard until `stack` closes."""
+    keys = {host.name: wireguard.new_key() for host in hosts}
+    for host, other in zip(hosts, reversed(hosts), strict=True):
+        device = _device(host)
         netns.inside(host.namespace, partial(wireguard.make, device))
         stack.callback(netns.inside, host.namespace, partial(wireguard.remove, device))
         netns.inside(
@@ -39,8 +48,20 @@ def route_over_wireguard(engines: Sequence[Engine], stack: ExitStack) -> None:
         host.run("wg", "set", device, "peer", public_key, "allowed-ips", theirs, "endpoint", endpoint)
         lines = [f"link set {device} mtu {MTU_BYTES} up", f"route add {theirs} dev {device}"]
         netns.ip_batch(lines, namespace=host.namespace)
-        host.run("iptables", "-I", "DOCKER-USER", "-i", device, "-j", "ACCEPT")
-        host.run("iptables", "-t", "nat", "-I", "POSTROUTING", "-o", device, "-j", "RETURN")
+
+
+def bridged(lab: Lab, host: LabHost) -> Endpoint:
+    """Return a container on a bridge in the host's subnet, without Docker."""
+    gateway = _HOST.format(host.index)
+    mac, address = f"02:00:00:00:00:{host.index:02x}", f"{gateway}0/24"
+    end = lab.plain_endpoint(
+        f"plain-{host.name}", host.name, mac=mac, addresses=(address,), mtu_bytes=MTU_BYTES
+    )
+    bridge = ["link add docker0 up type bridge", f"addr add {gateway}/24 dev docker0"]
+    netns.ip_batch([*bridge, f"link set {end.device} master docker0"], namespace=host.namespace)
+    netns.ip_batch([f"route replace default via {gateway}"], namespace=end.namespace)
+    netns.configure(host.namespace, {"ipv4/ip_forward": 1})
+    return end
 
 
 def bare_vxlan(lab: Lab, host: LabHost, other: LabHost) -> tuple[str, str]:
