@@ -4,8 +4,7 @@
     bench/run encrypted [--runs 9] [--megabytes 50] [--datagrams 10000]      this machine's
     PATH=$(scripts/unpack sid wireguard-go)/usr/bin:$PATH bench/run encrypted     the newest wireguard-go
 
-Claim: one TCP stream between containers on two hosts carries at least 0.95 times as much as over plain
-WireGuard.
+It has no goal, because User Mode Linux lacks the ciphers' instructions. `instructions.py` has the goals.
 
 Four hosts with one NIC each run Docker as it is installed. Two have Plait as `plait cluster init` leaves it.
 The other two have no agent: they route their bridges over WireGuard, and form a swarm. A published port is
@@ -25,7 +24,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from frame.datagrams import datagrams_a_second
-from frame.figures import at_least
 from frame.meters import processor_s
 from frame.pair import PORT, Pair, gbit_a_second, take_large_packets
 from frame.record import Record
@@ -148,8 +146,7 @@ def main() -> None:
                     record.add(what, values[who], who=who, at=where, unit=f"{unit}/{second}")
                 for who in (each for each in pairs if each != base):
                     ratios = [own / other for own, other in zip(values[who], values[base], strict=True)]
-                    goal = at_least(0.95) if (who, where, what) == (PLAIT, HOSTS, STREAM) else None
-                    record.add(f"{what}, against {base}", ratios, who=who, at=where, unit="×", goal=goal)
+                    record.add(f"{what}, against {base}", ratios, who=who, at=where, unit="×")
 
 
 def _go_version() -> str:

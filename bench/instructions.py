@@ -137,7 +137,7 @@ def use_whole_batches(lab: Lab) -> None:
     script = f"""cd /sys/class/net
         ethtool -K {UNDERLAY_LINK} gro on
         echo 200000 >{UNDERLAY_LINK}/gro_flush_timeout; echo 1 >{UNDERLAY_LINK}/napi_defer_hard_irqs
-        for each in $(wg show interfaces); do echo 1 >$each/threaded; done"""
+        for each in $(wg show all peers | cut -f1); do echo 1 >$each/threaded; done"""
     for host in lab.hosts.values():
         # A veth polls only for a peer that has no segmentation offload.
         peer = f"ethtool -K {host.name} tso off tx-udp-segmentation off"

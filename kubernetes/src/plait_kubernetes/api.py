@@ -66,6 +66,7 @@ class Api:
             LookupError,
             TypeError,
             AttributeError,
+            AssertionError,
             yaml.YAMLError,
         ) as error:
             raise Invalid(
