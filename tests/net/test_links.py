@@ -15,15 +15,16 @@ from plait.net.namespaces import inside
 from plait.net.netlink_messages import request_change
 from plait.net.offloads import FLUSH_AFTER_NS
 
-HOST, CONTAINER = (f"links-{os.getpid()}-{of}" for of in ("host", "container"))
+HOST, CONTAINER, QUIET = (f"links-{os.getpid()}-{of}" for of in ("host", "container", "quiet"))
+"""The third gets no late notices of other tests' links."""
 
 
 @pytest.fixture(scope="module", autouse=True)
 def _namespaces() -> Iterator[None]:
-    for name in (HOST, CONTAINER):
+    for name in (HOST, CONTAINER, QUIET):
         run("ip", "netns", "add", name)
     yield
-    for name in (HOST, CONTAINER):
+    for name in (HOST, CONTAINER, QUIET):
         run("ip", "netns", "del", name)
 
 
@@ -51,14 +52,14 @@ def test_an_endpoint_sends_whole_frames_and_gathers_what_it_gets(moves: bool) ->
 
 def test_the_host_uplink_ignores_the_notices_of_a_container_s_link_and_no_others():
     def matters(*command):
-        with inside(HOST, uplink.subscribe) as changes:
-            run("ip", "netns", "exec", HOST, *command)
+        with inside(QUIET, uplink.subscribe) as changes:
+            run("ip", "netns", "exec", QUIET, *command)
             notices = []
             with suppress(BlockingIOError):
                 while True:
                     notices.append(changes.recv(1 << 16))
         assert notices
-        return inside(HOST, lambda: any(map(uplink.matters, notices)))
+        return inside(QUIET, lambda: any(map(uplink.matters, notices)))
 
     assert matters("ip", "link", "add", uplink.DEVICE, "type", "veth", "peer", uplink.TO_SWITCH)
     assert not matters("ip", "link", "add", "p1a2b-123456789", "type", "veth", "peer", "c1a2b-123456789")
