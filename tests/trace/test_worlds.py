@@ -78,11 +78,11 @@ def test_estimated_fates_agree_with_the_oracle(first: int) -> None:
         for attempt in random_tries(world, oracle, random.Random(f"tries {seed}"), TRIES):
             where = f"world {seed}: {attempt}"
             weighed = weighing.request(world.ports[attempt.sender], as_weighed(attempt))
-            assert fates_weighed(weighed) == oracle.fates(attempt), f"{where}: {weighed.why_not}"
+            assert fates_weighed(weighed) == oracle.fates(attempt), f"{where}: {weighed.failure}"
             for answerer in oracle.holders(world.networks, attempt.target):
                 back = weighing.answer(answerer, as_weighed(attempt))
                 expected = oracle.fates_of_answer(answerer, attempt)
-                assert fates_weighed(back) == expected, f"{where}, {answerer.id} answers: {back.why_not}"
+                assert fates_weighed(back) == expected, f"{where}, {answerer.id} answers: {back.failure}"
 
 
 def unready(world: World) -> dict[str, str]:

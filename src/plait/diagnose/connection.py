@@ -42,7 +42,7 @@ def first_packet(source: str, target: str, protocol: Protocol, number: int) -> A
 
 
 def _separation(sender: Port, receiver: Port) -> str:
-    return next(filter(None, (each.separation(sender, receiver) for each in FEATURE_DIAGNOSIS)), "")
+    return next(filter(None, (feature.separation(sender, receiver) for feature in FEATURE_DIAGNOSIS)), "")
 
 
 class Arrival(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
     is_sender_up: bool = True
     outward: Judgement
     hop: FirstHop = FirstHop()
-    way: PacketPath = PacketPath()
+    path: PacketPath = PacketPath()
     arrivals: tuple[Arrival, ...] = ()
     leaving: Leaving | None = None
     reason: str = ""
@@ -78,8 +78,8 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
         if self.reason:
             return False
         return (
-            self.way.is_answered
-            or self.way.elsewhere is not None
+            self.path.is_answered
+            or self.path.elsewhere is not None
             or self.leaving is not None
             or (bool(self.arrivals) and not any(arrival.reason for arrival in self.arrivals))
         )
@@ -87,20 +87,20 @@ class Passage(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def judgements(self) -> tuple[Judgement, ...]:
         """The verdicts of the sender's and of every possible receiver's security groups."""
-        return self.outward, *(each.judgement for each in self.arrivals)
+        return self.outward, *(arrival.judgement for arrival in self.arrivals)
 
     @property
     def denial(self) -> Judgement | None:
         """The verdict of security groups that stops the packet, unless something else does so first."""
         if self.reason:
             return self.outward if self.is_sender_up and not self.outward.is_allowed else None
-        refused = next((each for each in self.arrivals if each.reason), None)
+        refused = next((arrival for arrival in self.arrivals if arrival.reason), None)
         return refused.judgement if refused is not None and refused.is_denied else None
 
     @property
-    def why_not(self) -> str:
+    def failure(self) -> str:
         """In words; "" when it passes."""
-        return self.reason or next((each.reason for each in self.arrivals if each.reason), "")
+        return self.reason or next((arrival.reason for arrival in self.arrivals if arrival.reason), "")
 
 
 class ConnectionCheck:
@@ -110,7 +110,7 @@ class ConnectionCheck:
     """
 
     def __init__(self, stored: Stored, unready: Mapping[str, str], own: OwnAddresses | None = None) -> None:
-        self._own = own
+        self._own_addresses = own
         self._stored = stored
         self._unready = unready
         self._topology = Topology.in_force(stored.routers, stored.interfaces, stored.peerings)
@@ -128,16 +128,16 @@ class ConnectionCheck:
         }
 
     def request(
-        self, sender: Port, attempt: Attempt, *, places: tuple[FirstHop, PacketPath] | None = None
+        self, sender: Port, attempt: Attempt, *, routing: tuple[FirstHop, PacketPath] | None = None
     ) -> Passage:
-        """Follow the first packet; `places`: its path, if it does not go to the target itself."""
-        chosen = self.places(sender, attempt.source, attempt.target) if places is None else places
-        return self._passage(sender, attempt, chosen, attempt.source, Direction.EGRESS)
+        """Follow the first packet; `routing`: its path, if it does not go to the target itself."""
+        chosen = self.route_packet(sender, attempt.source, attempt.target) if routing is None else routing
+        return self._follow_packet(sender, attempt, chosen, attempt.source, Direction.EGRESS)
 
     def answer(self, answerer: Port, attempt: Attempt) -> Passage:
         """Follow the answer of `answerer`."""
-        places = self.places(answerer, attempt.target, attempt.source)
-        back = self._passage(answerer, attempt, places, attempt.target, Direction.INGRESS)
+        routing = self.route_packet(answerer, attempt.target, attempt.source)
+        back = self._follow_packet(answerer, attempt, routing, attempt.target, Direction.INGRESS)
         left = back.leaving
         if left is None or comes_back_in(self._stored, left, attempt.target, attempt.source):
             return back
@@ -148,10 +148,10 @@ class ConnectionCheck:
 
     def arrive(self, port: Port, attempt: Attempt) -> Arrival:
         """Judge the first packet from an outside client at the receiver."""
-        judgement = self._judge(port, Direction.INGRESS, attempt, is_outside=True)
+        judgement = self._judge_port(port, Direction.INGRESS, attempt, is_outside=True)
         if port.id not in self._unready and not judgement.is_allowed:
             return Arrival(port, judgement, self.denied(judgement), is_denied=True)
-        reason = self._unready.get(port.id) or self._unanswered(port, Direction.INGRESS, attempt)
+        reason = self._unready.get(port.id) or self._answer_denial(port, Direction.INGRESS, attempt)
         return Arrival(port, judgement, reason)
 
     def denial(self, sender: Port | None, receiver: Port | None, attempt: Attempt) -> str:
@@ -167,14 +167,16 @@ class ConnectionCheck:
         for is_answer, (port, direction, peer) in product((False, True), ends):
             if port is None:
                 continue
-            judgement = self._judge(port, direction, attempt, is_answer=is_answer, is_outside=True, peer=peer)
+            judgement = self._judge_port(
+                port, direction, attempt, is_answer=is_answer, is_outside=True, peer=peer
+            )
             if reason := self.denied(judgement):
                 return f"its answer does not come back: {reason}" if is_answer else reason
         return ""
 
     def lookup_denial(self, sender: Port, name: str) -> str:
         """Return why a port may not resolve an outside name; "" if it may."""
-        groups, rules = self._policy(sender)
+        groups, rules = self._groups_and_rules(sender)
         group = name_refused_by(sender, name, groups=groups, rules=rules)
         return (
             ""
@@ -187,9 +189,9 @@ class ConnectionCheck:
         if hop.gateway is not None or network == sender.network:
             return way(self._topology, self._stored.networks, sender, hop.gateway, target)
         gateways = self._topology.interfaces_on(sender.network)
-        ways = [way(self._topology, self._stored.networks, sender, each, target) for each in gateways]
+        paths = [way(self._topology, self._stored.networks, sender, gateway, target) for gateway in gateways]
         nowhere = PacketPath(reason=f"no router has a route to {target}")
-        return next((each for each in ways if each.hops), next(iter(ways), nowhere))
+        return next((path for path in paths if path.hops), next(iter(paths), nowhere))
 
     def to_address(self, sender: Port, hop: FirstHop, target: str) -> PacketPath:
         """As `onward`, for a backend by address."""
@@ -198,7 +200,9 @@ class ConnectionCheck:
             if (router := router_to(target, routers, self.routes)) is None:
                 return PacketPath(reason=f"no router has a route to {target}")
             gateway = next(
-                each for each in self._topology.interfaces_on(sender.network) if each.router == router.id
+                interface
+                for interface in self._topology.interfaces_on(sender.network)
+                if interface.router == router.id
             )
         subnets = stored.subnets.values()
         return way(self._topology, stored.networks, sender, gateway, target, stored.learned, subnets=subnets)
@@ -207,12 +211,14 @@ class ConnectionCheck:
         """Return the routers on a network for an address's IP version; None if the address is on-link."""
         wanted = span(target)
         if any(
-            each.network == network and span(each.prefix).covers(wanted)
-            for each in self._stored.subnets.values()
+            subnet.network == network and span(subnet.prefix).covers(wanted)
+            for subnet in self._stored.subnets.values()
         ):
             return None
         ids = {
-            each.router for each in self._topology.interfaces_on(network) if each.version == wanted.version
+            interface.router
+            for interface in self._topology.interfaces_on(network)
+            if interface.version == wanted.version
         }
         return [self._topology.routers[id] for id in sorted(ids & self._topology.routers.keys())]
 
@@ -236,24 +242,24 @@ class ConnectionCheck:
         if network not in networks or (vrf := networks[network].vrf) is None:
             return None
         near = self.joined(network)
-        around = near.union(id for id, each in networks.items() if each.vrf == vrf)
-        subnets = (each for each in self._stored.subnets.values() if each.network in around)
+        around = near.union(id for id, other in networks.items() if other.vrf == vrf)
+        subnets = (subnet for subnet in self._stored.subnets.values() if subnet.network in around)
         return home_in_vrf(address, subnets, near)
 
-    def places(self, sender: Port, source: str, target: str) -> tuple[FirstHop, PacketPath]:
+    def route_packet(self, sender: Port, source: str, target: str) -> tuple[FirstHop, PacketPath]:
         """Return the path of a packet by routing alone, without policy."""
-        is_neighbour = (sender.network, target) in self._holders
+        is_neighbour = (sender.network, target) in self._ports_by_address
         hop = first_hop(
             sender,
             source,
             target,
             network=self._stored.networks.get(sender.network),
-            subnets=(each for each in self._stored.subnets.values() if each.network == sender.network),
+            subnets=(subnet for subnet in self._stored.subnets.values() if subnet.network == sender.network),
             interfaces=self._topology.interfaces_on(sender.network),
             is_neighbour=is_neighbour,
         )
         if hop.reason:
-            return hop, PacketPath(reason=self._disabled_router(sender) or hop.reason)
+            return hop, PacketPath(reason=self._explain_disabled_router(sender) or hop.reason)
         if (router := router_to_host(self._stored, sender, target)) is not None:
             return hop, PacketPath(router=router, is_outside=True)
         if hop.is_port:
@@ -261,7 +267,7 @@ class ConnectionCheck:
         if hop.machine and is_neighbour:
             return hop, PacketPath(hops=((sender.network, target),))
         home = self.home_in_vrf(sender.network, target) if hop.machine else None
-        if home is not None and (home, target) in self._holders:
+        if home is not None and (home, target) in self._ports_by_address:
             note = f"via {hop.machine}, a router on the physical network that Plait does not know"
             return msgspec.structs.replace(hop, note=note), PacketPath(hops=((home, target),))
         if hop.machine:
@@ -277,7 +283,7 @@ class ConnectionCheck:
 
     def misrouted(self, port: Port, attempt: Attempt, external: Network) -> str:
         """Return why a port's answer to a client outside is not routed to `external`; "" if it is."""
-        _, back = self.places(port, attempt.target, attempt.source)
+        _, back = self.route_packet(port, attempt.target, attempt.source)
         gateway = back.router.gateway if back.is_outside and back.router is not None else None
         if gateway is not None and gateway.network == external.id:
             return ""
@@ -288,54 +294,58 @@ class ConnectionCheck:
         )
         return f"its answer does not come back: {back.reason or f'{attempt.source} is routed {where}'}"
 
-    def _disabled_router(self, sender: Port) -> str:
+    def _explain_disabled_router(self, sender: Port) -> str:
         """Return which router on the sender's network is disabled, and the remedy; "" if none is."""
-        here = {each.router for each in self._stored.interfaces if each.network == sender.network}
-        routers = (each for id, each in self._stored.routers.items() if id in here and not each.enabled)
+        here = {
+            interface.router for interface in self._stored.interfaces if interface.network == sender.network
+        }
+        routers = (router for id, router in self._stored.routers.items() if id in here and not router.enabled)
         return next(map(disabled_router, routers), "")
 
-    def holders(self, places: Iterable[tuple[str, str]]) -> list[Port]:
+    def holders(self, addresses: Iterable[tuple[str, str]]) -> list[Port]:
         """The ports that have one of these (network, address)."""
-        found = {port.id: port for place in places for port in self._holders.get(place, ())}
-        return list(found.values())
+        by_id = {port.id: port for address in addresses for port in self._ports_by_address.get(address, ())}
+        return list(by_id.values())
 
-    def _passage(
+    def _follow_packet(
         self,
         sender: Port,
         attempt: Attempt,
-        places: tuple[FirstHop, PacketPath],
+        routing: tuple[FirstHop, PacketPath],
         source: str,
         outward: Direction,
     ) -> Passage:
         is_answer = outward is Direction.INGRESS
-        judgement = self._judge(sender, outward, attempt, is_answer=is_answer)
-        hop, taken = places
+        judgement = self._judge_port(sender, outward, attempt, is_answer=is_answer)
+        hop, path = routing
         if not is_answer:
-            taken = self._of_request(sender, attempt, hop, taken)
+            path = self._first_packet_path(sender, attempt, hop, path)
         passage = Passage(
-            sender=sender, is_sender_up=sender.id not in self._unready, outward=judgement, hop=hop, way=taken
+            sender=sender, is_sender_up=sender.id not in self._unready, outward=judgement, hop=hop, path=path
         )
-        reason = self._unready.get(sender.id) or self.denied(judgement) or taken.reason
-        if taken.is_outside:
+        reason = self._unready.get(sender.id) or self.denied(judgement) or path.reason
+        if path.is_outside:
             target = attempt.target if outward is Direction.EGRESS else attempt.source
-            if taken.router is None:
+            if path.router is None:
                 leaving = leave_directly(self._stored, sender, source, hop.machine or target)
             else:
                 opens = None if is_answer else attempt
-                leaving = leave(self._stored, sender, source, target, taken.router, opens)
-            reason = reason or leaving.reason or self._unanswered(sender, outward, attempt)
+                leaving = leave(self._stored, sender, source, target, path.router, opens)
+            reason = reason or leaving.reason or self._answer_denial(sender, outward, attempt)
             return msgspec.structs.replace(passage, leaving=leaving, reason=reason)
-        if reason or taken.is_answered or taken.elsewhere is not None:
+        if reason or path.is_answered or path.elsewhere is not None:
             return msgspec.structs.replace(passage, reason=reason)
         inward = Direction.INGRESS if outward is Direction.EGRESS else Direction.EGRESS
-        holders = self.holders(taken.hops)
+        holders = self.holders(path.hops)
         ready = [port for port in holders if port.id not in self._unready]
         if not ready:
-            return msgspec.structs.replace(passage, reason=self._no_receiver(taken, holders))
-        arrivals = (self._arrive(sender, port, inward, attempt) for port in ready)
+            return msgspec.structs.replace(passage, reason=self._explain_no_receiver(path, holders))
+        arrivals = (self._judge_arrival(sender, port, inward, attempt) for port in ready)
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
 
-    def _of_request(self, sender: Port, attempt: Attempt, hop: FirstHop, taken: PacketPath) -> PacketPath:
+    def _first_packet_path(
+        self, sender: Port, attempt: Attempt, hop: FirstHop, path: PacketPath
+    ) -> PacketPath:
         """Return the path of a first packet where routes alone don't decide it.
 
         On a physical network, a packet for no endpoint goes onto the wire. A host answers its endpoints'
@@ -343,15 +353,15 @@ class ConnectionCheck:
         """
         network = self._stored.networks.get(sender.network)
         is_physical = network is not None and network.physical is not None
-        if is_physical and not hop.reason and hop.gateway is None and not self.holders(taken.hops):
+        if is_physical and not hop.reason and hop.gateway is None and not self.holders(path.hops):
             return PacketPath(is_outside=True)
-        router = taken.router if taken.is_outside and attempt.protocol is Protocol.ICMP else None
+        router = path.router if path.is_outside and attempt.protocol is Protocol.ICMP else None
         if router is not None and is_of_own_host(self._stored, router, sender, attempt.target):
             return PacketPath(router=router, is_answered=True)
-        return taken
+        return path
 
-    def _arrive(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
-        judgement = self._judge(port, inward, attempt, is_answer=inward is Direction.EGRESS)
+    def _judge_arrival(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
+        judgement = self._judge_port(port, inward, attempt, is_answer=inward is Direction.EGRESS)
         reason = _separation(sender, port)
         if not reason and not judgement.is_allowed:
             return Arrival(port, judgement, self.denied(judgement), is_denied=True)
@@ -359,16 +369,16 @@ class ConnectionCheck:
             reason = f"it would come back to its sender {port.name!r}"
         return Arrival(port, judgement, reason)
 
-    def _no_receiver(self, taken: PacketPath, unready: list[Port]) -> str:
+    def _explain_no_receiver(self, path: PacketPath, unready: list[Port]) -> str:
         if unready:
             return self._unready[unready[0].id]
-        places = [
-            f"{address} in network {self._stored.name_of('network', net)!r}" for net, address in taken.hops
+        addresses = [
+            f"{address} in network {self._stored.name_of('network', net)!r}" for net, address in path.hops
         ]
-        return f"no port has the address {' or '.join(places)}"
+        return f"no port has the address {' or '.join(addresses)}"
 
     @cached_property
-    def _holders(self) -> Mapping[tuple[str, str], Sequence[Port]]:
+    def _ports_by_address(self) -> Mapping[tuple[str, str], Sequence[Port]]:
         """The ports that have an address, or announce it (address pairs), by (network, address)."""
         announced: dict[tuple[str, str], set[str]] = {}
         for claim in self._stored.claims:
@@ -379,12 +389,12 @@ class ConnectionCheck:
                 holders.setdefault((port.network, address), []).append(port)
         return holders
 
-    def _unanswered(self, port: Port, direction: Direction, attempt: Attempt) -> str:
+    def _answer_denial(self, port: Port, direction: Direction, attempt: Attempt) -> str:
         """Return why a port's security groups deny answers from or to the outside; "" if they don't."""
-        judgement = self._judge(port, direction, attempt, is_answer=True, is_outside=True)
+        judgement = self._judge_port(port, direction, attempt, is_answer=True, is_outside=True)
         return "" if judgement.is_allowed else f"its answer does not come back: {self.denied(judgement)}"
 
-    def _judge(
+    def _judge_port(
         self,
         port: Port,
         direction: Direction,
@@ -399,7 +409,7 @@ class ConnectionCheck:
         The other side has the groups of `peer`, and unless it `is_outside` those of its address's holders.
         Holders in the port's VRF always count.
         """
-        groups, rules = self._policy(port)
+        groups, rules = self._groups_and_rules(port)
         if is_answer and not all(group.stateful for group in groups):
             direction = Direction.EGRESS if direction is Direction.INGRESS else Direction.INGRESS
             attempt = attempt.answer
@@ -407,10 +417,12 @@ class ConnectionCheck:
         members = set(() if peer is None else peer.groups)
         near = () if is_outside else self._topology.joined(port.network)
         for network in filter(None, (*near, self.home_in_vrf(port.network, other))):
-            for holder in self._holders.get((network, other), ()):
+            for holder in self._ports_by_address.get((network, other), ()):
                 if holder.id not in self._unready:
                     members.update(holder.groups)
-        own = OwnAddresses() if attempt.domain is None else self._own or self._stored.own_addresses()
+        own = (
+            OwnAddresses() if attempt.domain is None else self._own_addresses or self._stored.own_addresses()
+        )
         return judge(
             port,
             direction,
@@ -420,7 +432,7 @@ class ConnectionCheck:
             sets=RemoteSets({other: frozenset(members)}, self._prefixes, self._names, own),
         )
 
-    def _policy(self, port: Port) -> tuple[list[Group], list[Rule]]:
+    def _groups_and_rules(self, port: Port) -> tuple[list[Group], list[Rule]]:
         """Return the security groups of a port, and their rules."""
         groups = [self._stored.groups[id] for id in port.groups if id in self._stored.groups]
         return groups, [rule for id in port.groups for rule in self._rules.get(id, ())]

@@ -57,26 +57,30 @@ class Ends:
 
         `addresses` choose among the ports of each end. `outside` returns the target for an outside name.
         """
-        senders = _having(await self._lookup.ports(source), addresses[0])
+        senders = _ports_with_address(await self._lookup.ports(source), addresses[0])
         targets: dict[str, list[Target]] = {}
         missing = None
         # All ports of a network resolve a name alike.
-        for network, sender in {each.network: each for each in reversed(senders)}.items():
+        for network, sender in {port.network: port for port in reversed(senders)}.items():
             records = self._records[sender.id] = await self.records(sender)
             try:
-                resolved = await records.resolved(self._project, sender, target)
-                targets[network] = await self._widened(target, resolved, addresses[1])
+                resolved = await records.resolve_target(self._project, sender, target)
+                targets[network] = await self._container_targets(target, resolved, addresses[1])
             except NotFound as error:
                 missing = error
-        found = [Pair(each, one) for each in senders for one in targets.get(each.network, ())]
-        if missing is not None and not found:
+        candidates = [Pair(sender, end) for sender in senders for end in targets.get(sender.network, ())]
+        if missing is not None and not candidates:
             if outside is not None and (name := await outside_name(self._store, self._project, target)):
-                found = [Pair(each, outside(each, name)) for each in senders]
-            elif ports := _having(await self._lookup.of_containers(target), addresses[1]):
-                found = [Pair(each, Target(port=port)) for each in senders for port in ports]
+                candidates = [Pair(sender, outside(sender, name)) for sender in senders]
+            elif ports := _ports_with_address(await self._lookup.of_containers(target), addresses[1]):
+                candidates = [Pair(sender, Target(port=port)) for sender in senders for port in ports]
             else:
                 raise missing
-        self._pairs = found if len(found) == 1 else _unlike_first(await self._nearest(found))
+        self._pairs = (
+            candidates
+            if len(candidates) == 1
+            else _distinct_pairs_first(await self._nearest_pairs(candidates))
+        )
         return self._pairs[:MAX_PAIRS]
 
     async def records(self, sender: Port) -> QuestionRecords:
@@ -84,7 +88,7 @@ class Ends:
         records = self._records.pop(sender.id, None)
         if records is None:
             records = QuestionRecords(self._store, self._knowledge)
-            await records.at([sender])
+            await records.read_ports([sender])
             self._network_names[sender.network] = records.stored.name_of("network", sender.network)
         return records
 
@@ -102,42 +106,46 @@ class Ends:
         if more := len(self._pairs) - len(reasons):
             yield f"{more} more paths were not judged: name single containers"
 
-    async def _widened(self, name: str, resolved: Target, address: str | None) -> list[Target]:
+    async def _container_targets(self, name: str, resolved: Target, address: str | None) -> list[Target]:
         if resolved.port is None:
             return [resolved]
-        ports = _having(await self._lookup.widened(name, resolved.port), address)
-        return [resolved if each.id == resolved.port.id else Target(port=each) for each in ports]
+        ports = _ports_with_address(await self._lookup.widened(name, resolved.port), address)
+        return [resolved if port.id == resolved.port.id else Target(port=port) for port in ports]
 
-    async def _nearest(self, pairs: Sequence[Pair]) -> list[Pair]:
+    async def _nearest_pairs(self, pairs: Sequence[Pair]) -> list[Pair]:
         """Return the pairs of rule 1. A container is its own target only if there is no other."""
         between = defaultdict(list)
         for pair in pairs:
             receiver = pair.target.port and container_key(pair.target.port)
             between[container_key(pair.sender), receiver].append((await self._distance(pair), pair))
-        distinct = [each for (one, other), each in between.items() if one != other]
+        distinct = [ranked for (sender, other), ranked in between.items() if sender != other]
         return [
             pair
             for ranked in distinct or between.values()
             for distance, pair in ranked
-            if distance == min(each for each, _ in ranked)
+            if distance == min(rank for rank, _ in ranked)
         ]
 
     async def _distance(self, pair: Pair) -> tuple[int, ...]:
         sender, target = pair
-        own = sender.network
-        records = next(each for id, each in self._records.items() if each.stored.ports[id].network == own)
-        if own not in self._joined:
-            self._joined[own] = await records.reading.surroundings([sender])
-        if (thing := target.port or target.service) is not None:
-            networks = {thing.network}
+        network = sender.network
+        records = next(
+            records for id, records in self._records.items() if records.stored.ports[id].network == network
+        )
+        if network not in self._joined:
+            self._joined[network] = await records.reading.surroundings([sender])
+        if (receiver := target.port or target.service) is not None:
+            networks = {receiver.network}
         else:
             subnets = records.stored.subnets.values() if target.address else ()
-            networks = {each.network for each in subnets if span(each.prefix).covers(span(target.address))}
-        if own in networks:
+            networks = {
+                subnet.network for subnet in subnets if span(subnet.prefix).covers(span(target.address))
+            }
+        if network in networks:
             return (0,)
-        if networks & self._joined[own]:
+        if networks & self._joined[network]:
             return (1,)
-        return 2, *[await self._egress_of(each) for each in (sender, target.port) if each is not None]
+        return 2, *[await self._egress_of(port) for port in (sender, target.port) if port is not None]
 
     async def _egress_of(self, port: Port) -> Egress:
         if port.network not in self._egress:
@@ -145,19 +153,19 @@ class Ends:
         return self._egress[port.network]
 
 
-def _having(ports: list[Port], address: str | None) -> list[Port]:
+def _ports_with_address(ports: list[Port], address: str | None) -> list[Port]:
     """Return the ports with an address; all if none has it. Raises Invalid."""
     if address is None or len(ports) == 1:
         return ports
-    return [each for each in ports if str(spelling.address(address)) in each.ips] or ports
+    return [port for port in ports if str(spelling.address(address)) in port.ips] or ports
 
 
-def _unlike_first(pairs: Sequence[Pair]) -> list[Pair]:
+def _distinct_pairs_first(pairs: Sequence[Pair]) -> list[Pair]:
     seen = Counter[object]()
 
     def repetition(pair: Pair) -> int:
         ports = filter(None, (pair.sender, pair.target.port))
-        kind = tuple((each.network, each.groups, each.enabled) for each in ports)
+        kind = tuple((port.network, port.groups, port.enabled) for port in ports)
         seen[kind] += 1
         return seen[kind]
 

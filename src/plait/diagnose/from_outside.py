@@ -20,8 +20,8 @@ from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import (
     external_subnet,
     missing_link,
+    no_return_route,
     no_uplink,
-    no_way_back,
     not_on_wire,
     route_back,
     route_in,
@@ -54,7 +54,7 @@ class OnLink(NamedTuple):
 
 
 class Entering(msgspec.Struct):
-    """A connection from outside, that comes in by `host`. `leads_to`: the owner of the address, as text.
+    """A connection from outside, that comes in by `host`. `owner_text`: the owner of the address, as text.
 
     `attempt` is what the endpoint sees of it; `served` how a service deals it out, `port` and `arrival` are
     of an endpoint. `reason`: why it does not get in. `on_link`: the connection behind the host's own NAT,
@@ -69,7 +69,7 @@ class Entering(msgspec.Struct):
     number: int = 0
     network: str = ""
     host: str = ""
-    leads_to: str = ""
+    owner_text: str = ""
     port: Port | None = None
     attempt: Attempt | None = None
     arrival: Arrival | None = None
@@ -119,11 +119,11 @@ class _IngressCheck:
                     entering.last_hop = subnet.gateway or ""
                 return await self._to_owner(network, await records.owner_of(subnet.id, entering.address))
         uplink = next(filter(is_host_uplink, stored.networks.values()), None)
-        host = next((each for each in stored.hosts.values() if entering.address in each.addresses), None)
+        host = next((host for host in stored.hosts.values() if entering.address in host.addresses), None)
         if uplink is not None and host is not None:
             return await self._by_host_uplink(uplink, host.name)
         for id in externals:
-            if (reason := await self._routed(id)) is not None:
+            if (reason := await self._to_routed_address(id)) is not None:
                 return reason
         return f"no external network has a subnet with {entering.address}, and none is routed to it"
 
@@ -133,43 +133,45 @@ class _IngressCheck:
         if "/" in owner:
             return await self._at_snat_address(network, owner.partition("/")[2])
         for floating in await records.read(FloatingAddress, [keys.floating(owner)] if owner else []):
-            return await self._floating(network, floating)
+            return await self._to_floating_ip(network, floating)
         for port in await records.holders(network.id, entering.address):
-            entering.leads_to = "an endpoint's own address"
+            entering.owner_text = "an endpoint's own address"
             return await self._to_port(network, port, entering.address, entering.number)
         for router in await records.read(Router, [keys.router(owner)] if owner else []):
-            if entering.protocol is Protocol.ICMP and _has_outside(router, network, entering.address):
-                entering.leads_to = f"the address of router {router.name!r}"
+            if entering.protocol is Protocol.ICMP and _is_gateway_address(router, network, entering.address):
+                entering.owner_text = f"the address of router {router.name!r}"
                 return self._at_gateway_host(router)
         if owner and (holder := await names.describe_port(records.store, owner.encode())):
             return f"{entering.address} belongs to {holder}: only answers are accepted there"
-        return _unassigned(entering)
+        return _explain_unassigned(entering)
 
     def _at_gateway_host(self, router: Router) -> str:
         """Let a connection enter at the router's first gateway host that is alive."""
         if not router.enabled:
             return disabled_router(router)
         hosts = () if router.gateway is None else router.gateway.hosts
-        self._entering.host = next((each for each in hosts if each in self._stored.hosts), "")
+        self._entering.host = next((host for host in hosts if host in self._stored.hosts), "")
         return "" if self._entering.host else f"no gateway host of router {router.name!r} is alive"
 
-    async def _floating(self, network: Network, floating: FloatingAddress) -> str:
+    async def _to_floating_ip(self, network: Network, floating: FloatingAddress) -> str:
         records = self._records
-        called = self._entering.leads_to = f"floating IP {floating.name!r}"
+        description = self._entering.owner_text = f"floating IP {floating.name!r}"
         if floating.router is not None:
-            return await self._shared(network, floating, floating.router)
+            return await self._to_router_floating_ip(network, floating, floating.router)
         if floating.port is None or floating.inside is None or floating.port_network is None:
-            way_out = f"'plait floating assign {floating.name} PORT' assigns it"
-            return f"{called} is not assigned to a port: {way_out}"
+            remedy = f"'plait floating assign {floating.name} PORT' assigns it"
+            return f"{description} is not assigned to a port: {remedy}"
         if not (ports := await records.read(Port, [keys.port(floating.port_network, floating.port)])):
-            return f"{called} is assigned to a port that is deleted"
+            return f"{description} is assigned to a port that is deleted"
         if floating.inside in ports[0].shared_ips:
-            await records.at(ports)
+            await records.read_ports(ports)
             if not (ports := await records.holders(floating.port_network, floating.inside)):
-                return f"{called} is assigned to {floating.inside}, which no port announces"
+                return f"{description} is assigned to {floating.inside}, which no port announces"
         return await self._to_port(network, ports[0], floating.inside, self._entering.number)
 
-    async def _shared(self, network: Network, floating: FloatingAddress, router_id: str) -> str:
+    async def _to_router_floating_ip(
+        self, network: Network, floating: FloatingAddress, router_id: str
+    ) -> str:
         """An address that the gateway hosts of a router have."""
         entering = self._entering
         await self._records.reading.objects(RouterSource, [router_id])
@@ -178,60 +180,68 @@ class _IngressCheck:
         if (reason := self._at_gateway_host(router)) or entering.protocol is Protocol.ICMP:
             return reason
         at, holder = f"floating IP {floating.address}", f"{AT_FLOATING}{floating.id}"
-        way_out = f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'"
-        return await self._by_number(network, (holder,), at=at, way_out=way_out)
+        remedy = f"'plait publish PORT {entering.number}/{entering.protocol} --address {floating.address}'"
+        return await self._by_number(network, (holder,), at=at, remedy=remedy)
 
     async def _at_snat_address(self, network: Network, host: str) -> str:
         """An address that a host has claimed on an external network."""
         entering = self._entering
-        entering.host, entering.leads_to = host, f"the address of host {host!r}"
+        entering.host, entering.owner_text = host, f"the address of host {host!r}"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if host not in self._stored.hosts:
             return f"host {host!r} is not alive: start its agent"
         if entering.protocol is Protocol.ICMP:
             return ""
-        way_out = f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'"
-        return await self._by_number(network, (None, host), at=f"host {host!r}", way_out=way_out)
+        remedy = f"'plait publish {entering.number}/{entering.protocol} --network {network.name}'"
+        return await self._by_number(network, (None, host), at=f"host {host!r}", remedy=remedy)
 
     async def _by_host_uplink(self, uplink: Network, host: str) -> str:
         """An address of the host itself."""
         stored, entering = self._stored, self._entering
         entering.network, entering.host = uplink.name, host
-        entering.leads_to = f"the address of host {host!r}"
+        entering.owner_text = f"the address of host {host!r}"
         if entering.protocol is Protocol.ICMP:
             return ""
         asked = Listener(entering.protocol, entering.address, entering.number)
-        here = (each for each in stored.publications.values() if each.host in (None, host))
-        listening = (each for each in here if any(map(asked.overlaps, each.listeners)))
-        if (publication := next((each for each in listening if each.network == uplink.id), None)) is None:
+        here = (published for published in stored.publications.values() if published.host in (None, host))
+        listening = (published for published in here if any(map(asked.overlaps, published.listeners)))
+        if (
+            publication := next(
+                (published for published in listening if published.network == uplink.id), None
+            )
+        ) is None:
             return f"nothing is published at {asked} of host {host!r}: the host itself gets it"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if publication.service is not None:
-            await self._records.service(publication.service)
+            await self._records.read_service(publication.service)
         service = stored.services.get(publication.service or "")
         inside = publication.inside if service is None else tuple(service.ips)
         if (link := _on_link(stored, publication, host, entering.client, inside)) is None:
             return missing_link(stored, host)
         # The rest of the path sees the client as it is behind the host's NAT or relay.
         client, entering.client, entering.on_link = entering.client, link.client, link
-        reason = await self._published(uplink, publication)
+        reason = await self._to_published_port(uplink, publication)
         entering.client = client
         return reason
 
     async def _by_number(
-        self, network: Network, holders: Collection[str | None], *, at: str, way_out: str
+        self, network: Network, holders: Collection[str | None], *, at: str, remedy: str
     ) -> str:
-        """The published port of that number, of one of the `holders`; `way_out` publishes one."""
+        """The published port of that number, of one of the `holders`; `remedy` publishes one."""
         wanted = network.id, self._entering.protocol, self._entering.number
-        for each in self._stored.publications.values():
-            if (each.network, each.protocol, each.number) == wanted and each.holder in holders:
-                return await self._published(network, each)
+        for published in self._stored.publications.values():
+            if (
+                published.network,
+                published.protocol,
+                published.number,
+            ) == wanted and published.holder in holders:
+                return await self._to_published_port(network, published)
         asked = f"{self._entering.number}/{self._entering.protocol}"
-        return f"nothing is published at {asked} of {at}: {way_out} publishes it"
+        return f"nothing is published at {asked} of {at}: {remedy} publishes it"
 
-    async def _published(self, network: Network, publication: Publication) -> str:
+    async def _to_published_port(self, network: Network, publication: Publication) -> str:
         records, entering = self._records, self._entering
-        entering.leads_to = f"published port {publication.name!r} at {entering.leads_to}"
+        entering.owner_text = f"published port {publication.name!r} at {entering.owner_text}"
         if publication.service is not None:
             return await self._to_service(network, publication.service, publication.target_port)
         ports = await records.read(Port, [keys.port(publication.port_network or "", publication.port or "")])
@@ -239,14 +249,14 @@ class _IngressCheck:
         if not ports or inside is None:
             return "its port has no address of that IP version" if ports else "its port is deleted"
         if publication.is_shared:
-            await records.at(ports)
+            await records.read_ports(ports)
             if not (ports := await records.holders(ports[0].network, inside)):
                 return f"it is forwarded to {inside}, which no port announces"
         return await self._to_port(network, ports[0], inside, publication.target_port)
 
     async def _to_service(self, network: Network, id: str, number: int) -> str:
         entering = self._entering
-        await self._records.service(id)
+        await self._records.read_service(id)
         if (service := self._stored.services.get(id)) is None:
             return "it is forwarded to a service that is deleted"
         if (address := same_family(service.ips, entering.client)) is None:
@@ -256,7 +266,7 @@ class _IngressCheck:
         entering.served = check.from_outside(service, network, entering.attempt)
         return entering.served.reason
 
-    async def _routed(self, network: str) -> str | None:
+    async def _to_routed_address(self, network: str) -> str | None:
         """An address inside; None unless a router connects it to the network without NAT."""
         records, stored, entering = self._records, self._stored, self._entering
         prefix = keys.gateway.prefix(network)
@@ -264,7 +274,7 @@ class _IngressCheck:
         await records.reading.objects(RouterSource, ids)
         gateways = ((router, router.gateway) for id in ids if (router := stored.routers.get(id)))
         routers = [router for router, gateway in gateways if gateway and gateway.is_routed(entering.address)]
-        await records.reading.behind([each.id for each in routers])
+        await records.reading.behind([router.id for router in routers])
         topology = Topology(stored.routers, stored.interfaces, stored.peerings)
         for router in routers:
             route = route_in(topology, router, entering.address)
@@ -277,7 +287,7 @@ class _IngressCheck:
         """An address that a router routes in: an endpoint's own, or one behind a next hop."""
         records, stored, entering = self._records, self._stored, self._entering
         entering.network = external.name
-        entering.leads_to = "an endpoint's own address, which is routed outside"
+        entering.owner_text = "an endpoint's own address, which is routed outside"
         if router.gateway is not None and (own := router.gateway.address(version_of(entering.address))):
             entering.next_hop = own
             if reason := self._at_gateway_host(router):
@@ -288,21 +298,21 @@ class _IngressCheck:
         for network, address in places:
             for port in await records.holders(network, address):
                 if address != entering.address:
-                    entering.leads_to = f"route {route.prefix} of router {router.name!r}, by {address}"
+                    entering.owner_text = f"route {route.prefix} of router {router.name!r}, by {address}"
                 reason = await self._to_port(external, port, entering.address, entering.number, at=address)
                 entering.condition = route_back(stored, router, port, entering.address)
                 return reason
         if route.hops[0].address is None:
-            return _unassigned(entering)
+            return _explain_unassigned(entering)
         return f"no port has a next hop of route {route.prefix} of router {router.name!r}"
 
     async def _to_port(self, network: Network, port: Port, inside: str, number: int, *, at: str = "") -> str:
         """An endpoint, at its own host. `at`: its own address, if it is a next hop to `inside`."""
         stored, entering = self._stored, self._entering
-        await self._records.at([port])
+        await self._records.read_ports([port])
         if (home := ConnectionCheck(stored, {}).home_in_vrf(port.network, entering.client)) is not None:
             await self._records.holders(home, entering.client)
-        await self._records.outside()
+        await self._records.read_snat_addresses()
         entering.port, entering.host = port, entering.host or port.host or ""
         if (":" in entering.client) != (":" in inside):
             return f"{entering.client} has another IP version"
@@ -311,27 +321,27 @@ class _IngressCheck:
         check = ConnectionCheck(stored, unready)
         entering.arrival = check.arrive(port, attempt)
         if port.network == network.id:
-            no_way = not_on_wire(stored, network, entering.host)
-            lost = check.places(port, entering.address, entering.client)[0].reason
+            no_path = not_on_wire(stored, network, entering.host)
+            lost = check.route_packet(port, entering.address, entering.client)[0].reason
             misrouted = lost and f"its answer does not come back: {lost}"
         else:
-            no_way = no_uplink(stored, network, entering.host)
-            no_way = no_way or no_way_back(stored, network, port, at or inside)
+            no_path = no_uplink(stored, network, entering.host)
+            no_path = no_path or no_return_route(stored, network, port, at or inside)
             # A question without a client has the target in its place.
             misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
-        return unready.get(port.id) or no_way or entering.arrival.reason or misrouted
+        return unready.get(port.id) or no_path or entering.arrival.reason or misrouted
 
 
-def _unassigned(entering: Entering) -> str:
+def _explain_unassigned(entering: Entering) -> str:
     return f"no endpoint has the address {entering.address} of network {entering.network!r}"
 
 
-def _has_outside(router: Router, network: Network, address: str) -> bool:
+def _is_gateway_address(router: Router, network: Network, address: str) -> bool:
     """Whether the router's gateway hosts answer for an address."""
     gateway = router.gateway
     if gateway is None or gateway.network != network.id:
         return False
-    return any(each.address == address for each in gateway.addresses)
+    return any(fixed.address == address for fixed in gateway.addresses)
 
 
 def _on_link(
@@ -341,9 +351,9 @@ def _on_link(
 
     `inside`: the addresses to which the port is forwarded.
     """
-    exits = (each for each in stored.exits if (each.host, each.network) == (host, publication.network))
-    versions = sorted({version_of(each) for each in inside})
+    snat_records = (snat for snat in stored.exits if (snat.host, snat.network) == (host, publication.network))
+    versions = sorted({version_of(address) for address in inside})
     version = version_of(client) if version_of(client) in versions or not versions else versions[0]
-    address = next((each.address(version) for each in exits), None)
+    address = next((snat.address(version) for snat in snat_records), None)
     seen_as = client if version == version_of(client) else PROXY[version]
     return None if address is None else OnLink(seen_as, address, publication.number)

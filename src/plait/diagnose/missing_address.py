@@ -15,8 +15,8 @@ def missing_address(port: Port, address: str, instead: str, subnets: Mapping[str
     `subnets` are names by id.
     """
     subnet = next((fixed.subnet for fixed in port.addresses if fixed.address == address), "")
-    way_out = f"'plait subnet set {subnets.get(subnet, subnet)} --ipv6-mode stateful' gives it that one"
+    remedy = f"'plait subnet set {subnets.get(subnet, subnet)} --ipv6-mode stateful' gives it that one"
     return (
         f"the endpoint of port {port.name!r} uses {instead} instead of {address}, "
-        f"to which services, floating IPs and published ports forward: {way_out}"
+        f"to which services, floating IPs and published ports forward: {remedy}"
     )

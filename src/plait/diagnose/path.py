@@ -1,7 +1,7 @@
 """A packet's path between hosts: the flows of the sender's host, a tunnel, the flows of the next host. Pure.
 
 Where addresses are translated, hosts remember connections as their switches do: send a packet and its answer
-through the same sites, tracked.
+through the same simulated hosts, tracked.
 """
 
 import re
@@ -62,12 +62,14 @@ class SimulatedHost:
 
     def __init__(self, view: View) -> None:
         self.view = view
-        self.notes = [note for each in FEATURE_DIAGNOSIS for note in each.complete(view)]
+        self.notes = [note for feature in FEATURE_DIAGNOSIS for note in feature.complete(view)]
         self.compiler: Compiler = compile_all(view)
         tunnels = view.get(Tunnels, "") or Tunnels()
         self._tunnels = dict(tunnels.ofports)
-        self.transports = {ofport: each for each in Transport for ofport in tunnels.all_of(each)}
-        self.ports = {each.ofport: each.port for each in view.all(Attachment)}
+        self.transports = {
+            ofport: transport for transport in Transport for ofport in tunnels.all_of(transport)
+        }
+        self.ports = {attachment.ofport: attachment.port for attachment in view.all(Attachment)}
         uplinks = view.get(Uplinks, "")
         self._uplinks = dict(uplinks.ofports) if uplinks is not None else {}
         self._tracker = Tracker()
@@ -108,16 +110,16 @@ class SimulatedHost:
         """Return the other hosts with an endpoint on a physical network that a packet there is for, and the
         network."""
         fields = packet.fields
-        question = str(IPv4Address(fields.get("arp_tpa", 0))), str(IPv6Address(fields.get("nd_target", 0)))
-        found = {
+        requested = str(IPv4Address(fields.get("arp_tpa", 0))), str(IPv6Address(fields.get("nd_target", 0)))
+        networks = {
             endpoint.host: network
             for network in self.view.all(Network)
             if segment in network.segments
             for endpoint in self.view.members("endpoints", network.id).values()
             if isinstance(endpoint, Endpoint) and endpoint.host != self.view.host
-            if mac_number(endpoint.mac) == fields["eth_dst"] or not set(question).isdisjoint(endpoint.ips)
+            if mac_number(endpoint.mac) == fields["eth_dst"] or not set(requested).isdisjoint(endpoint.ips)
         }
-        return tuple(sorted(found.items()))
+        return tuple(sorted(networks.items()))
 
     def texts(self, flow: Flow, name_of: Callable[[str], str]) -> tuple[str, str]:
         """Return match and actions as text, with names instead of the made-up port numbers.
@@ -125,31 +127,32 @@ class SimulatedHost:
         `name_of` names a port by its id.
         """
 
-        def named(found: re.Match[str]) -> str:
-            ofport = int(found[0], 0)
+        def port_name(number: re.Match[str]) -> str:
+            ofport = int(number[0], 0)
             port = self.ports.get(ofport)
-            return str(self.transports.get(ofport, found[0])) if port is None else name_of(port)
+            return str(self.transports.get(ofport, number[0])) if port is None else name_of(port)
 
         texts = match_text(flow.match), instructions_text(flow.instructions)
-        match, actions = (_PORT_NUMBER.sub(named, text) for text in texts)
+        match, actions = (_PORT_NUMBER.sub(port_name, text) for text in texts)
         return match, actions
 
     def return_port(self, port: str, packet: Packet) -> str | None:
         """Return the port by which a packet leaves a function that it enters at `port`, if any."""
         return next(
-            filter(None, (each.return_port(self.view, port, packet) for each in FEATURE_DIAGNOSIS)), None
+            filter(None, (feature.return_port(self.view, port, packet) for feature in FEATURE_DIAGNOSIS)),
+            None,
         )
 
     def drop_reason(self, trace: Trace, table: int) -> str:
         """Return a feature's reason for a drop in a table; "" if none has one."""
-        flows = (each.flow for each in trace.steps if each.table == table and each.flow)
-        found = (
+        flows = (step.flow for step in trace.steps if step.table == table and step.flow)
+        explanations = (
             feature.drop_reason(self.view, flow, self.compiler.flows[flow.key].owner)
             for flow in flows
             if not flow.instructions
             for feature in FEATURE_DIAGNOSIS
         )
-        return next(filter(None, found), "")
+        return next(filter(None, explanations), "")
 
     def uplink_at(self, ofport: int) -> str | None:
         """Return the physical network behind a port number of the switch."""
@@ -197,7 +200,7 @@ class Leg(msgspec.Struct, frozen=True):
     @property
     def translations(self) -> tuple[tuple[Ends, Ends], ...]:
         """Return source and target before and after, for each copy that was translated."""
-        pairs = ((ends_of(self.packets[0].fields), ends_of(each.fields)) for each in self.packets[1:])
+        pairs = ((ends_of(self.packets[0].fields), ends_of(packet.fields)) for packet in self.packets[1:])
         return tuple((before, after) for before, after in pairs if before.protocol and before != after)
 
 
@@ -254,38 +257,38 @@ def address_of(packet: Packet, end: str) -> str:
 
 
 def trace_path(
-    site_of: Callable[[str], SimulatedHost],
+    simulate: Callable[[str], SimulatedHost],
     host: str,
     port: str,
     packet: Packet,
     conditions: Conditions = UNTRACKED,
 ) -> Path:
-    """Trace a packet that the endpoint at `port` of `host` sends; `site_of` returns the site of a host."""
-    walk, near = _PathWalk(site_of, conditions), site_of(host)
-    walk.take(near, packet, near.from_port(port, packet, conditions), None)
+    """Trace a packet that the endpoint at `port` of `host` sends; `simulate` returns a host by its name."""
+    walk, near = _PathWalk(simulate, conditions), simulate(host)
+    walk.add_leg(near, packet, near.from_port(port, packet, conditions), None)
     return walk.path
 
 
 def trace_from_outside(
-    site_of: Callable[[str], SimulatedHost], host: str, physical: str, packet: Packet
+    simulate: Callable[[str], SimulatedHost], host: str, physical: str, packet: Packet
 ) -> Path:
     """Trace a packet that arrives at `host` from a physical network; its connection is tracked."""
-    walk, near = _PathWalk(site_of, TRACKED), site_of(host)
-    walk.take(near, packet, near.from_uplink(physical, packet), None)
+    walk, near = _PathWalk(simulate, TRACKED), simulate(host)
+    walk.add_leg(near, packet, near.from_uplink(physical, packet), None)
     return walk.path
 
 
 class _PathWalk:
     """Follows a packet from host to host, and fills in its `path`."""
 
-    def __init__(self, site_of: Callable[[str], SimulatedHost], conditions: Conditions) -> None:
-        self._site_of = site_of
+    def __init__(self, simulate: Callable[[str], SimulatedHost], conditions: Conditions) -> None:
+        self._simulate = simulate
         self._conditions = conditions
         self.path = Path()
 
-    def take(
+    def add_leg(
         self,
-        site: SimulatedHost,
+        simulated: SimulatedHost,
         packet: Packet,
         trace: Trace,
         crossing: Crossing | None,
@@ -293,9 +296,9 @@ class _PathWalk:
         member_port: str = "",
     ) -> None:
         """Add one host's part of the path, and trace on at the hosts that the packet was sent to."""
-        host = site.view.host
+        host = simulated.view.host
         # Underlay addresses are no translation: the receiver's host restores the packet.
-        direct = restored(site.view, site.compiler, trace)
+        direct = restore_direct_packet(simulated.view, simulated.compiler, trace)
         sent_on = tuple(end.packet for end in trace.ends if isinstance(end, Delivered | Sent))
         onward = sent_on if direct is None else (direct.packet,)
         self.path.legs += (
@@ -309,17 +312,21 @@ class _PathWalk:
                 case Punted() if direct is not None:
                     self._cross_numbered(direct)
                 case Delivered(ofport, sent):
-                    port, physical = site.ports.get(ofport), site.uplink_at(ofport)
+                    port, physical = simulated.ports.get(ofport), simulated.uplink_at(ofport)
                     if physical is not None:
-                        self._put_on_wire(site, physical, sent)
+                        self._put_on_wire(simulated, physical, sent)
                     elif ofport == SERVICES_OFPORT:
                         self.path.losses += (Loss(host, last, _FOR_ITS_HOST),)
                     elif port is None:
                         self.path.losses += (Loss(host, last, f"no port is plugged in at {ofport}"),)
-                    elif (exit := site.return_port(port, sent)) is not None:
+                    elif (return_port := simulated.return_port(port, sent)) is not None:
                         # Trace on as if the function returned the packet as it is.
-                        self.take(
-                            site, sent, site.from_port(exit, sent, self._conditions), None, member_port=exit
+                        self.add_leg(
+                            simulated,
+                            sent,
+                            simulated.from_port(return_port, sent, self._conditions),
+                            None,
+                            member_port=return_port,
                         )
                     else:
                         self.path.arrivals += (Delivery(host, port),)
@@ -329,52 +336,55 @@ class _PathWalk:
                 case Punted(userdata):
                     self.path.losses += (Loss(host, last, reasons.of_punt(userdata)),)
                 case Dropped(table, reason):
-                    reason = site.drop_reason(trace, table) or reason
+                    reason = simulated.drop_reason(trace, table) or reason
                     self.path.losses += (Loss(host, table_name(table), reason),)
                 case Sent():
-                    self._cross(site, end)
+                    self._cross_tunnel(simulated, end)
 
-    def _put_on_wire(self, site: SimulatedHost, segment: str, sent: Packet) -> None:
+    def _put_on_wire(self, simulated: SimulatedHost, segment: str, sent: Packet) -> None:
         """Trace on at the hosts whose endpoints it is for; for all others it has left."""
-        hosts = site.hosts_on_wire(segment, sent)
+        hosts = simulated.hosts_on_wire(segment, sent)
         if not hosts:
-            self.path.departures += (Departure(site.view.host, segment, sent),)
+            self.path.departures += (Departure(simulated.view.host, segment, sent),)
         for host, network in hosts:
-            far = self._site_of(host)
+            far = self._simulate(host)
             # Something outside joins the segments of a network.
             there = far.segment_of(network)
             trace = far.from_uplink(there, sent, self._conditions)
-            self.take(far, sent, trace, None, there)
+            self.add_leg(far, sent, trace, None, there)
 
     def _cross_directly(self, direct: "Restored", sent: Packet) -> None:
-        far = self._site_of(direct.host)
+        far = self._simulate(direct.host)
         arriving = Packet({**sent.fields, "eth_dst": mac_number(direct.link.mac)}, sent.size_bytes)
         trace = far.from_uplink(direct.link.physical, arriving, self._conditions)
-        self.take(far, direct.packet, trace, direct.crossing)
+        self.add_leg(far, direct.packet, trace, direct.crossing)
 
     def _cross_numbered(self, direct: "Restored") -> None:
         """Only agents know numbers. From L2 on, the packet meets the flows that one from a tunnel meets."""
-        far = self._site_of(direct.host)
+        far = self._simulate(direct.host)
         trace = far.from_tunnel(direct.crossing, direct.packet, self._conditions)
-        self.take(far, direct.packet, replace(trace, steps=trace.steps[1:]), direct.crossing)
+        self.add_leg(far, direct.packet, replace(trace, steps=trace.steps[1:]), direct.crossing)
 
-    def _cross(self, site: SimulatedHost, sent: Sent) -> None:
+    def _cross_tunnel(self, simulated: SimulatedHost, sent: Sent) -> None:
         vtep = (IPv6Address if sent.is_v6 else IPv4Address)(sent.vtep)
         crossing = Crossing(
-            TransportChoice(site.transports[sent.ofport]), sent.tun_id, str(vtep), site.host_at(vtep)
+            TransportChoice(simulated.transports[sent.ofport]),
+            sent.tun_id,
+            str(vtep),
+            simulated.host_at(vtep),
         )
-        of_vni = (router for router in site.view.all(Router) if router.vni == crossing.vni)
+        of_vni = (router for router in simulated.view.all(Router) if router.vni == crossing.vni)
         # The same VNI reaches the router's gateway hosts, for packets that leave by them.
         if any(crossing.host not in gateway_hosts(router) for router in of_vni):
             self.path.handed_over += (crossing,)
             return
         if crossing.host is None:
             reason = f"no living host has the address {vtep}"
-            self.path.losses += (Loss(site.view.host, "encapsulate", reason),)
+            self.path.losses += (Loss(simulated.view.host, "encapsulate", reason),)
             return
-        far = self._site_of(crossing.host)
-        trace = far.from_tunnel(crossing, sent.packet, self._conditions, site.vtep)
-        self.take(far, sent.packet, trace, crossing)
+        far = self._simulate(crossing.host)
+        trace = far.from_tunnel(crossing, sent.packet, self._conditions, simulated.vtep)
+        self.add_leg(far, sent.packet, trace, crossing)
 
 
 class Restored(NamedTuple):
@@ -386,7 +396,7 @@ class Restored(NamedTuple):
     packet: Packet
 
 
-def restored(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
+def restore_direct_packet(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
     """Return the packet that a host sends without a tunnel; None if it takes another path.
 
     The first packet of a connection that gets a number ends at the agent, which sends it on.
@@ -395,7 +405,7 @@ def restored(view: View, compiler: Compiler, trace: Trace) -> Restored | None:
     if trace.steps[-1].table != Table.DIRECT or not isinstance(end, Delivered | Punted):
         return None
     # The last flows are those of L2, DIRECT_SENDER and DIRECT; the endpoints own the first two.
-    owners = (compiler.flows[each.flow.key].owner.id for each in trace.steps[-3:-1] if each.flow)
+    owners = (compiler.flows[step.flow.key].owner.id for step in trace.steps[-3:-1] if step.flow)
     receiver, sender = (endpoint for id in owners if (endpoint := view.endpoint(id)))
     fields, host = dict(end.packet.fields), receiver.host or ""
     version = 4 if "ipv4_dst" in fields else 6

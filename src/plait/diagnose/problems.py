@@ -82,8 +82,8 @@ def explained(problems: Sequence[Problem]) -> Iterator[Problem]:
 
     The fault of one host explains no fault of another.
     """
-    present = {(each.code, name) for each in problems for name in (None, each.name)}
-    of_others = {each.code for each in problems if each.kind != "host"}
+    present = {(problem.code, name) for problem in problems for name in (None, problem.name)}
+    of_others = {problem.code for problem in problems if problem.kind != "host"}
     for problem in problems:
         hosts = (problem.name, problem.peer) if problem.kind in ("host", "path") else (None,)
         if problem.code:
@@ -127,29 +127,29 @@ async def bound_ports(store: Store) -> BoundPorts:
     """Read all ports that have a host, with their statuses. Raises Invalid, StoreError."""
     bound = (await store.snapshot(keys.BOUND)).items
     statuses = (await store.snapshot(keys.STATUSES)).items
-    found, not_up = BoundPorts(), list[tuple[str, Port, PortStatus | None]]()
+    ports, not_up = BoundPorts(), list[tuple[str, Port, PortStatus | None]]()
     for key, item in bound.items():
         host, id = key.removeprefix(keys.BOUND).split("/", 1)
-        status = _current(statuses.get(keys.status(host, id)), item)
-        found.hosts[id] = host
-        found.counts.setdefault(host, Counter())[SILENT if status is None else status.state.value] += 1
+        status = _current_status(statuses.get(keys.status(host, id)), item)
+        ports.hosts[id] = host
+        ports.counts.setdefault(host, Counter())[SILENT if status is None else status.state.value] += 1
         if status is not None and status.state is PortState.UP:
-            found.up.add(id)
+            ports.up.add(id)
         else:
             not_up.append((host, decode(Port, item.value), status))
     networks = await read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
-    disabled = {each.id for each in readable(Network, networks) if not each.enabled}
+    disabled = {network.id for network in readable(Network, networks) if not network.enabled}
     for host, port, status in not_up:
         is_disabled = not port.enabled or port.network in disabled
         if not (is_disabled and status is not None and status.state is PortState.DOWN):
-            found.faulty.setdefault(host, []).append(_faulty(host, port, status))
-    return found
+            ports.faulty.setdefault(host, []).append(_describe_faulty_port(host, port, status))
+    return ports
 
 
-def _current(reported: Item | None, port: Item) -> PortStatus | None:
+def _current_status(reported: Item | None, port: Item) -> PortStatus | None:
     """Return a port's status, unless the port has moved since."""
     status = None if reported is None else decode(PortStatus, reported.value)
-    return status if status is not None and status.sequence == _sequence(port.value) else None
+    return status if status is not None and status.sequence == _decode_sequence(port.value) else None
 
 
 class _Moved(msgspec.Struct):
@@ -161,7 +161,7 @@ class _Moved(msgspec.Struct):
 _moved = msgspec.json.Decoder(_Moved)
 
 
-def _sequence(record: bytes) -> int:
+def _decode_sequence(record: bytes) -> int:
     """The sequence of a port, without a look at the rest: there may be 100,000 of them. Raises Invalid."""
     try:
         return _moved.decode(record).sequence
@@ -169,7 +169,7 @@ def _sequence(record: bytes) -> int:
         return decode(Port, record).sequence
 
 
-def _faulty(host: str, port: Port, status: PortStatus | None) -> FaultyPort:
+def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> FaultyPort:
     if status is None:
         state, fault = SILENT, fault_kinds.PORT_UNREPORTED(host=host)
     else:
@@ -190,14 +190,16 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
     healths: dict[str, dict[str, BackendHealth]] = {}
     for health in readable(BackendHealth, by_part["health"]):
         healths.setdefault(health.service, {})[health.port] = health
-    failing = {each.id for own in healths.values() for each in own.values() if not each.is_alive}
-    living = {each.host.name: each.live for each in hosts if each.live is not None and each.alive}
+    failing = {
+        record.id for of_service in healths.values() for record in of_service.values() if not record.is_alive
+    }
+    living = {host.host.name: host.live for host in hosts if host.live is not None and host.alive}
     # Only the ports of dead backends are read: their names and reasons are shown.
     wanted = ports_of_backends(
-        each
-        for own in backends.values()
-        for each in own
-        if each.key not in ports.up or ports.hosts[each.key] not in living or each.id in failing
+        record
+        for of_service in backends.values()
+        for record in of_service
+        if record.key not in ports.up or ports.hosts[record.key] not in living or record.id in failing
     )
     dead = {port.id: port for port in readable(Port, await read_all(store, set(wanted)))}
     statuses = await read_statuses(store, dead.values())
@@ -206,12 +208,12 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
         state_of(service, backends.get(service.id, ()), healths.get(service.id, {}), dead, unready, living)
         for service in readable(Service, by_part["info"])
     ]
-    problems = [problem for state in states if (problem := _of_service(state))]
-    by_address = [state for state in states if any(each.backend.port is None for each in state.backends)]
-    return problems + (await _unreached(store, by_address) if by_address else [])
+    problems = [problem for state in states if (problem := _service_problem(state))]
+    by_address = [state for state in states if any(member.backend.port is None for member in state.backends)]
+    return problems + (await _unrouted_backend_problems(store, by_address) if by_address else [])
 
 
-async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Problem]:
+async def _unrouted_backend_problems(store: Store, states: Sequence[ServiceState]) -> list[Problem]:
     """Return a problem for each of these services that has a backend by address without a route."""
     # They are large, and few calls of `plait status` need them.
     from plait.diagnose.question import QuestionRecords
@@ -222,27 +224,31 @@ async def _unreached(store: Store, states: Sequence[ServiceState]) -> list[Probl
     reading = records.reading
     await reading.hosts()
     await reading.around(state.service for state in states)
-    uses = {each.service.id: (await uses_of(store, each.service.id)).publications for each in states}
-    for state in (each for each in states if uses[each.service.id]):
-        await records.addresses_behind(state.service, (each.backend for each in state.backends))
+    uses = {state.service.id: (await uses_of(store, state.service.id)).publications for state in states}
+    for state in (state for state in states if uses[state.service.id]):
+        await records.read_backend_ports(state.service, (member.backend for member in state.backends))
     check = ServiceCheck(reading.stored, {})
-    for service, backends in ((each.service, each.backends) for each in states):
+    for service, backends in ((state.service, state.backends) for state in states):
         published = uses[service.id]
-        own = (each.backend for each in backends if each.backend.port is None and each.is_chosen)
-        if text := next((text for each in own for text in check.unreached(service, each, published)), ""):
+        by_address = (
+            member.backend for member in backends if member.backend.port is None and member.is_chosen
+        )
+        if text := next(
+            (text for record in by_address for text in check.unreached(service, record, published)), ""
+        ):
             problems.append(
                 fault_kinds.BACKEND_UNROUTED.quoting(text).of("service", service.name, service.project)
             )
     return problems
 
 
-def _of_service(state: ServiceState) -> Problem | None:
+def _service_problem(state: ServiceState) -> Problem | None:
     service, is_served = state.service, any(state.chosen)
-    dead = [each for each in state.backends if not each.is_alive and not each.backend.is_draining]
+    dead = [member for member in state.backends if not member.is_alive and not member.backend.is_draining]
     unchecked = [
-        each.name
-        for each in state.chosen
-        if each.backend.port is None and each.checked_by is None and each.backend.checked_port(service)
+        member.name
+        for member in state.chosen
+        if member.backend.port is None and member.checked_by is None and member.backend.checked_port(service)
     ]
     if is_served and not dead and not unchecked:
         return None
@@ -266,68 +272,74 @@ def publication_problems(
 
     Faults of a port or service are reported as theirs.
     """
-    exits = {(each.network, host.host.name) for host in hosts if host.alive for each in host.exits}
-    networks = {network for network, _ in exits}
-    for each in readable(Publication, records):
-        if each.port is not None and each.port not in ports.hosts:
+    uplinked = {(snat.network, host.host.name) for host in hosts if host.alive for snat in host.exits}
+    networks = {network for network, _ in uplinked}
+    for publication in readable(Publication, records):
+        if publication.port is not None and publication.port not in ports.hosts:
             fault = fault_kinds.PUBLISHED_UNBOUND()
-        elif each.floating is None and each.host is None and each.network not in networks:
+        elif (
+            publication.floating is None and publication.host is None and publication.network not in networks
+        ):
             fault = fault_kinds.PUBLISHED_NO_UPLINK()
-        elif each.floating is None and each.host is not None and (each.network, each.host) not in exits:
-            fault = fault_kinds.PUBLISHED_NO_HOST(host=each.host)
+        elif (
+            publication.floating is None
+            and publication.host is not None
+            and (publication.network, publication.host) not in uplinked
+        ):
+            fault = fault_kinds.PUBLISHED_NO_HOST(host=publication.host)
         else:
             continue
-        yield fault.of(PUBLISHED, each.shown_name, each.project)
+        yield fault.of(PUBLISHED, publication.shown_name, publication.project)
     for host in hosts:
         if host.alive and host.health is not None:
-            yield from (each for each in host.health.problems if each.kind == PUBLISHED)
+            yield from (problem for problem in host.health.problems if problem.kind == PUBLISHED)
 
 
 async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
     """Return a problem for each group that names containers, while an agent is too old to obey that."""
-    older = [each.host.name for each in hosts if each.live and GROUPS_CONTAINERS not in each.live.abilities]
+    older = [host.host.name for host in hosts if host.live and GROUPS_CONTAINERS not in host.live.abilities]
     if not older:
         return []
     naming = (await store.snapshot(keys.containers.prefix())).items
     groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
     fault = fault_kinds.GROUP_IGNORED(hosts=some("host", older))
-    return [fault.of("group", each.name, each.project) for each in groups]
+    return [fault.of("group", group.name, group.project) for group in groups]
 
 
 async def admission_problems(store: Store) -> list[Problem]:
     """Return a problem for each unreadable admission, because managers leave that host's rights unchanged."""
-    found = []
+    problems = []
     for key, item in (await store.snapshot(keys.ADMITTED)).items.items():
         try:
             decode(Admission, item.value)
         except Invalid as error:
             fault = fault_kinds.UNREADABLE_ADMISSION(error=error)
-            found.append(fault.of("admission", key.removeprefix(keys.ADMITTED)))
-    return found
+            problems.append(fault.of("admission", key.removeprefix(keys.ADMITTED)))
+    return problems
 
 
 async def reported_problems(store: Store) -> list[Problem]:
     """Return the problems that programs without a host have written to the store."""
-    found: list[Problem] = []
+    problems: list[Problem] = []
     for key, item in (await store.snapshot(keys.PROBLEMS)).items.items():
         try:
-            found += await _in_force(store, decode(ProblemReport, item.value))
+            problems += await _problems_in_force(store, decode(ProblemReport, item.value))
         except Invalid as error:
             fault = fault_kinds.UNREADABLE_REPORT(error=error)
-            found.append(fault.of("reporter", key.removeprefix(keys.PROBLEMS)))
-    return found
+            problems.append(fault.of("reporter", key.removeprefix(keys.PROBLEMS)))
+    return problems
 
 
-async def _in_force(store: Store, report: ProblemReport) -> Sequence[Problem]:
+async def _problems_in_force(store: Store, report: ProblemReport) -> Sequence[Problem]:
     """Return the problems of a report that count now."""
     if report.unless_elected is None:
         return report.problems
     if (await store.get([keys.elected(report.unless_elected)])).items:
         return ()
     return [
-        each
-        for each in report.problems
-        if (await store.snapshot(keys.name.prefix(Network.kind, each.project or DEFAULT_PROJECT))).items
+        problem
+        for problem in report.problems
+        if (await store.snapshot(keys.name.prefix(Network.kind, problem.project or DEFAULT_PROJECT))).items
     ]
 
 
@@ -346,7 +358,7 @@ class PairOfHosts(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
 
     @property
-    def way(self) -> str:
+    def path_text(self) -> str:
         """The path as text."""
         if not self.answers:
             return "no answer"
@@ -361,18 +373,20 @@ def pairs_of(states: Iterable[HostState]) -> tuple[PairOfHosts, ...]:
     alive = {
         state.host.name: state for state in states if state.live is not None and state.health is not None
     }
-    found: dict[tuple[str, str], list[Contact]] = {}
+    by_pair: dict[tuple[str, str], list[Contact]] = {}
     for name, state in alive.items():
         for contact in state.health.contacts if state.health is not None else ():
             if contact.host in alive:
                 one, two = sorted((name, contact.host))
-                found.setdefault((one, two), []).append(contact)
-    pairs = (_pair(hosts, contacts, alive) for hosts, contacts in found.items())
+                by_pair.setdefault((one, two), []).append(contact)
+    pairs = (_merge_contacts(hosts, contacts, alive) for hosts, contacts in by_pair.items())
     return tuple(sorted(pairs, key=lambda pair: (pair.answers, not pair.relay, pair.hosts)))
 
 
-def _pair(hosts: tuple[str, str], contacts: list[Contact], alive: Mapping[str, HostState]) -> PairOfHosts:
-    worst = min(contacts, key=lambda each: (each.answers, not each.relay, -each.since))
+def _merge_contacts(
+    hosts: tuple[str, str], contacts: list[Contact], alive: Mapping[str, HostState]
+) -> PairOfHosts:
+    worst = min(contacts, key=lambda contact: (contact.answers, not contact.relay, -contact.since))
     slow = [f"a relay on {worst.relay}, because NATs or IP versions keep them apart"] if worst.relay else []
     without_module = [host for host in hosts if "wireguard-go" in _encryption(alive[host])]
     if without_module:
@@ -386,7 +400,10 @@ def _pair(hosts: tuple[str, str], contacts: list[Contact], alive: Mapping[str, H
         relay=worst.relay,
         slow="; ".join(slow),
         addresses=tuple(
-            each.address for host in hosts for each in contacts if each.host == host and each.address
+            contact.address
+            for host in hosts
+            for contact in contacts
+            if contact.host == host and contact.address
         ),
     )
 

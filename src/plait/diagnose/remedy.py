@@ -24,7 +24,9 @@ _WITHOUT_CODES = {
 
 def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attempt) -> str:
     """Return the command for the first end that denies an attempt; "" if none does."""
-    return next((allow(stored, each, attempt) for each in judgements if not each.is_allowed), "")
+    return next(
+        (allow(stored, judgement, attempt) for judgement in judgements if not judgement.is_allowed), ""
+    )
 
 
 def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
@@ -47,12 +49,12 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
         *([] if rule is None else [f"--priority {rule.priority + 1}"]),
         f"--protocol {attempt.protocol}",
         *([f"--port {attempt.number}"] if attempt.protocol.has_ports else []),
-        _other_side(stored, attempt, denial.direction),
+        _peer_option(stored, attempt, denial.direction),
     ]
     return f"'plait rule add {name} {' '.join(options)}' allows it"
 
 
-def _other_side(stored: Stored, attempt: Attempt, direction: Direction) -> str:
+def _peer_option(stored: Stored, attempt: Attempt, direction: Direction) -> str:
     address = attempt.other(direction)
     if attempt.domain and direction is Direction.EGRESS:
         is_opened = opening(address, None, stored.own_addresses()).admits(attempt.tcp_port)
@@ -67,11 +69,11 @@ def by_network_policy(pod: str, direction: Direction) -> str:
     return f"an {direction} rule in a NetworkPolicy of pod {pod.rpartition('/')[0]} allows it"
 
 
-def route(way: PacketPath, target: str) -> str:
-    """Return how a router gets a route to `target`, to which `way` found none."""
-    assert way.router is not None
-    name = way.router.name
-    return way.explanation or (
+def route(path: PacketPath, target: str) -> str:
+    """Return how a router gets a route to `target`, to which `path` found none."""
+    assert path.router is not None
+    name = path.router.name
+    return path.explanation or (
         f"'plait router route add {name} {target} --next-hop ADDRESS' adds a route, and "
         f"'plait router set-gateway {name} NETWORK' an external gateway"
     )
@@ -82,16 +84,16 @@ def join(stored: Stored, one: Port, other: Port) -> str:
     if one.project != other.project:
         return "'plait router peer add' joins routers of two projects, once both ask for it"
     ends = [stored.networks[port.network] for port in (one, other) if port.network in stored.networks]
-    internal = next((each for each in ends if each.is_internal), None)
+    internal = next((network for network in ends if network.is_internal), None)
     if internal is not None:
         return no_router_on(internal)[1]
     near, far = (
-        [span(each.prefix) for each in stored.subnets.values() if each.network == port.network]
+        [span(subnet.prefix) for subnet in stored.subnets.values() if subnet.network == port.network]
         for port in (one, other)
     )
-    if any(each.overlaps(theirs) for each in near for theirs in far):
+    if any(prefix.overlaps(theirs) for prefix in near for theirs in far):
         return "a router joins networks, but these have overlapping subnets: give one of them another subnet"
-    names = " ".join(f"--network {each.name}" for each in ends)
+    names = " ".join(f"--network {network.name}" for network in ends)
     return f"'plait router interface add ROUTER {names}' joins them"
 
 
@@ -106,14 +108,14 @@ class Reports:
 
     def of_container(self, port: Port, kind: FaultKind) -> str:
         """The container at a port has this fault. Its name is the port's first alias."""
-        return self._find(port.host or "", kind, container=(*port.aliases, port.name)[0])
+        return self._find_report(port.host or "", kind, container=(*port.aliases, port.name)[0])
 
     def of_gateway(self, host: str, network: str, address: str) -> str:
         """The gateway of an external network, by its name, does not answer a host."""
-        found = self._find(host, GATEWAY_SILENT, gateway=address, network=network)
-        return found and f"on host {host!r}, {found}"
+        report = self._find_report(host, GATEWAY_SILENT, gateway=address, network=network)
+        return report and f"on host {host!r}, {report}"
 
-    def _find(self, host: str, kind: FaultKind, **subject: str) -> str:
+    def _find_report(self, host: str, kind: FaultKind, **subject: str) -> str:
         health = self._healths.get(host)
         if health is None:
             return ""
@@ -121,6 +123,6 @@ class Reports:
             if (problem.code, problem.subject) == (kind.code, kind.subject.format(**subject)):
                 return problem.text
         beginning = _WITHOUT_CODES[kind].format(**subject)
-        states = (each for _, state in health.components for each in state.split("; "))
-        reports = (*states, *(each.text for each in health.problems if not each.code))
-        return next((each for each in reports if each.startswith(beginning)), "")
+        states = (part for _, state in health.components for part in state.split("; "))
+        reports = (*states, *(problem.text for problem in health.problems if not problem.code))
+        return next((report for report in reports if report.startswith(beginning)), "")

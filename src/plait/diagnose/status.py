@@ -99,28 +99,28 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def problems(self) -> tuple[str, ...]:
         """Problems of the host, one line each, and then the numbers of its faulty ports."""
-        return (*(each.text for each in self.own_problems), *self.port_counts)
+        return (*(problem.text for problem in self.own_problems), *self.port_counts)
 
     @property
     def own_problems(self) -> tuple[Problem, ...]:
         """The host's part of the verdict, without its ports and its paths to other hosts."""
         name, health = self.state.host.name, self.state.health
         reported = () if health is None or self.state.lost_by else health.problems
-        own = (each for each in reported if not each.peer and each.kind != PUBLISHED)
+        of_host = (problem for problem in reported if not problem.peer and problem.kind != PUBLISHED)
         return (
             *(fault.of("host", name) for fault in self._faults()),
-            *(replace(each, kind="host", name=name, project=None) for each in own),
+            *(replace(problem, kind="host", name=name, project=None) for problem in of_host),
         )
 
     @property
     def port_counts(self) -> tuple[str, ...]:
         """Lines like "2 ports down"."""
-        counts = Counter(each.state for each in self.faulty)
+        counts = Counter(port.state for port in self.faulty)
         states = ((PortState.ERROR, "in error"), (PortState.DOWN, "down"), (SILENT, "not yet seen"))
-        found = [f"{counted(counts[state], 'port')} {words}" for state, words in states if counts[state]]
-        if found:
-            found[-1] += f" ('plait port list --host {self.state.host.name}' shows why)"
-        return tuple(found)
+        lines = [f"{counted(counts[state], 'port')} {words}" for state, words in states if counts[state]]
+        if lines:
+            lines[-1] += f" ('plait port list --host {self.state.host.name}' shows why)"
+        return tuple(lines)
 
     def _faults(self) -> Iterator[Fault]:
         state, held = self.state, self.held
@@ -183,13 +183,13 @@ class Overview(msgspec.Struct, frozen=True):
         problems = (
             *(fault_kinds.STORE.quoting(text).of("store", "") for text in self.problems),
             *(() if self.hosts else (NO_HOST,)),
-            *(each for host in self.hosts for each in host.own_problems),
-            *self._paths(),
-            *(each.problem for host in self.hosts for each in host.faulty),
+            *(problem for host in self.hosts for problem in host.own_problems),
+            *self._path_problems(),
+            *(port.problem for host in self.hosts for port in host.faulty),
             *(
-                fault.of(each.kind, each.name, each.project)
-                for each in self.of_features
-                for fault in each.problems
+                fault.of(feature_object.kind, feature_object.name, feature_object.project)
+                for feature_object in self.of_features
+                for fault in feature_object.problems
             ),
             *self.others,
         )
@@ -200,20 +200,22 @@ class Overview(msgspec.Struct, frozen=True):
         """The encrypted paths between hosts."""
         return pairs_of(host.state for host in self.hosts)
 
-    def _paths(self) -> Iterator[Problem]:
+    def _path_problems(self) -> Iterator[Problem]:
         """Yield each fault between two hosts once. A host without an agent is a problem by itself."""
         silent = {pair.hosts: pair for pair in self.pairs if not pair.answers}
         for (one, two), pair in silent.items():
             yield fault_kinds.MESH_SILENT(details=since_text(pair.since)).of("path", one, peer=two)
         states = (host.state for host in self.hosts)
-        running = {each.host.name: each.health for each in states if each.alive and each.health is not None}
-        found = {
-            (min(name, each.peer), max(name, each.peer), each.text): each
-            for name, health in running.items()
-            for each in health.problems
-            if each.peer in running
+        running = {
+            state.host.name: state.health for state in states if state.alive and state.health is not None
         }
-        for (one, two, _), problem in found.items():
+        by_pair = {
+            (min(name, problem.peer), max(name, problem.peer), problem.text): problem
+            for name, health in running.items()
+            for problem in health.problems
+            if problem.peer in running
+        }
+        for (one, two, _), problem in by_pair.items():
             if (one, two) not in silent:
                 yield replace(problem, kind="path", name=one, peer=two, project=None)
 
@@ -232,9 +234,9 @@ async def overview(store: Store) -> Overview:
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
     floating, published, admitted = snapshots
-    held = {each.host: each for each in holding}
+    held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
-        each.host.name: each for each in known
+        state.host.name: state for state in known
     }
     ports = await bound_ports(store)
     of_objects = (
@@ -247,17 +249,19 @@ async def overview(store: Store) -> Overview:
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
-        of_features=tuple(each for found in of_features for each in found),
-        others=(*sorted(of_objects, key=_order), *of_admission, *reported),
-        copies=await _copies(shared, known, list(readable(Admission, admitted.items))),
+        of_features=tuple(feature_object for objects in of_features for feature_object in objects),
+        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported),
+        copies=await _hosts_with_copy(shared, known, list(readable(Admission, admitted.items))),
     )
 
 
-async def _copies(store: Store, hosts: Iterable[HostState], members: list[Admission]) -> tuple[str, ...]:
+async def _hosts_with_copy(
+    store: Store, hosts: Iterable[HostState], members: list[Admission]
+) -> tuple[str, ...]:
     """Return the managers, and the running hosts that keep a standby copy."""
     reports = (await store.snapshot(keys.HOST_REPORTS)).items if members else {}
-    keepers = {each.host.name for each in hosts if each.health and keys.standby(each.host.name) in reports}
-    return tuple(sorted(each.host for each in members if each.is_manager or each.host in keepers))
+    keepers = {host.host.name for host in hosts if host.health and keys.standby(host.host.name) in reports}
+    return tuple(sorted(member.host for member in members if member.is_manager or member.host in keepers))
 
 
 def overviews(store: Store) -> AsyncGenerator[Overview, None]:
@@ -270,35 +274,37 @@ async def settled_overview(store: Store) -> Overview:
 
     The store has no clock. So if such objects are all that is wrong, this follows them for up to `SETTLE_S`.
     """
-    seen = await overview(store)
-    verdict = seen.verdict
-    if not verdict or any(each.kind not in _SETTLING for each in verdict):
-        return seen
+    current = await overview(store)
+    verdict = current.verdict
+    if not verdict or any(problem.kind not in _SETTLING for problem in verdict):
+        return current
     lasting = set(_subjects(verdict))
     with suppress(TimeoutError):
         async with asyncio.timeout(SETTLE_S), aclosing(overviews(store)) as later:
             while lasting:
-                seen = await anext(later)
-                lasting.intersection_update(_subjects(seen.verdict))
-    return _only(seen, lasting)
+                current = await anext(later)
+                lasting.intersection_update(_subjects(current.verdict))
+    return _keep_lasting(current, lasting)
 
 
 def _subjects(problems: Iterable[Problem]) -> Iterator[_Subject]:
-    return ((each.kind, each.project, each.name) for each in problems)
+    return ((problem.kind, problem.project, problem.name) for problem in problems)
 
 
-def _order(problem: Problem) -> tuple[bool, str, str, str]:
+def _problem_order(problem: Problem) -> tuple[bool, str, str, str]:
     return problem.is_warning, problem.kind, problem.project or "", problem.name
 
 
-def _only(seen: Overview, lasting: Set[_Subject]) -> Overview:
+def _keep_lasting(current: Overview, lasting: Set[_Subject]) -> Overview:
     """Return an overview without the problems of settling objects, but for the `lasting` ones."""
 
     def counts(problem: Problem) -> bool:
         return problem.kind not in _SETTLING or (problem.kind, problem.project, problem.name) in lasting
 
-    hosts = (replace(host, faulty=tuple(e for e in host.faulty if counts(e.problem))) for host in seen.hosts)
-    return replace(seen, hosts=tuple(hosts), others=tuple(filter(counts, seen.others)))
+    hosts = (
+        replace(host, faulty=tuple(e for e in host.faulty if counts(e.problem))) for host in current.hosts
+    )
+    return replace(current, hosts=tuple(hosts), others=tuple(filter(counts, current.others)))
 
 
 def _host_overview(state: HostState, held: HeldHost | None, ports: BoundPorts) -> HostOverview:
@@ -314,5 +320,5 @@ def _host_overview(state: HostState, held: HeldHost | None, ports: BoundPorts) -
         down=counts[PortState.DOWN],
         error=counts[PortState.ERROR],
         silent=counts[SILENT],
-        faulty=tuple(sorted(faulty, key=lambda each: _order(each.problem))),
+        faulty=tuple(sorted(faulty, key=lambda port: _problem_order(port.problem))),
     )

@@ -44,7 +44,7 @@ ZONE = "plait.internal"
 class Target(msgspec.Struct, frozen=True):
     """A port, a service, or an address (canonical) whose owner was not looked up yet.
 
-    `note`: how the name was resolved, if it was not just a thing's own. `is_one_of_two`: a port and a service
+    `note`: how the name was resolved, if it was not just a thing's own. `is_ambiguous`: a port and a service
     of the project, in two networks, have this name. `domain`: the outside name that `address` stands for.
     """
 
@@ -52,24 +52,24 @@ class Target(msgspec.Struct, frozen=True):
     service: Service | None = None
     address: str = ""
     note: str = ""
-    is_one_of_two: bool = False
+    is_ambiguous: bool = False
     domain: str | None = None
 
 
 async def resolve(reading: ViewReader, store: Store, project: str, sender: Port, target: str) -> Target:
     """Resolve `target` as the endpoint at `sender` would; its surroundings were read. Raises NotFound."""
-    own = await of_project(store, project, target)
-    if own is not None and not own.is_one_of_two:
-        return own
-    found = await _by_name(reading, store, sender, target) or own
-    if found is None:
+    in_project = await find_in_project(store, project, target)
+    if in_project is not None and not in_project.is_ambiguous:
+        return in_project
+    resolved = await _resolve_dns_name(reading, store, sender, target) or in_project
+    if resolved is None:
         raise NotFound(
             f"there is no port {target!r} in project {project!r}, no service, and no such name for port "
             f"{sender.name!r}",
             "'plait port list' and 'plait service list' show those that exist",
             SoughtName(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
-    return found
+    return resolved
 
 
 async def outside_name(store: Store, project: str, target: str) -> str | None:
@@ -85,7 +85,7 @@ async def outside_name(store: Store, project: str, target: str) -> str | None:
     return None if is_ours or "*" in name else name
 
 
-async def of_project(store: Store, project: str, target: str) -> Target | None:
+async def find_in_project(store: Store, project: str, target: str) -> Target | None:
     """A port or a service by name or id, or an address; None if it is none of these."""
     port, service = None, None
     with suppress(NotFound, Invalid):
@@ -93,7 +93,7 @@ async def of_project(store: Store, project: str, target: str) -> Target | None:
     with suppress(NotFound, Invalid):
         service = (await names.resolve(store, Service, project, target))[0]
     if port is not None:
-        return Target(port=port, is_one_of_two=service is not None)
+        return Target(port=port, is_ambiguous=service is not None)
     if service is not None:
         return Target(service=service)
     try:
@@ -116,54 +116,62 @@ def no_common_version(sender: Port, target: Port | Service | None) -> str:
     return f"ports {sender.name!r} and {target.name!r} have no addresses of the same IP version"
 
 
-async def _by_name(reading: ViewReader, store: Store, sender: Port, target: str) -> Target | None:
+async def _resolve_dns_name(reading: ViewReader, store: Store, sender: Port, target: str) -> Target | None:
     stored = reading.stored
     joined = await reading.surroundings([sender])
     networks = [stored.networks[id] for id in joined if id in stored.networks]
-    networks.sort(key=lambda each: (each.id != sender.network, each.project != sender.project, each.id))
-    domains = {each.domain for each in stored.subnets.values() if each.domain is not None}
-    for name, within in _candidates(target.lower().rstrip("."), networks, {*domains, ZONE}):
+    networks.sort(
+        key=lambda network: (network.id != sender.network, network.project != sender.project, network.id)
+    )
+    domains = {subnet.domain for subnet in stored.subnets.values() if subnet.domain is not None}
+    for name, within in _candidate_names(target.lower().rstrip("."), networks, {*domains, ZONE}):
         wanted = name.removeprefix(TASKS)
         # The nearest network that has the name counts; in one network no port and no service share one.
-        place, service = next(
-            ((at, id) for at, each in enumerate(within) if (id := stored.service_named(each.id, wanted))),
+        nearest, service = next(
+            (
+                (index, id)
+                for index, network in enumerate(within)
+                if (id := stored.service_named(network.id, wanted))
+            ),
             (len(within), ""),
         )
         if wanted != name:
             if service:
-                return await _tasks(reading, store, service, target)
+                return await _first_task(reading, store, service, target)
             continue
-        ports = await _ports(store, within[:place], name)
+        ports = await _ports_named(store, within[:nearest], name)
         if ports:
-            return Target(port=ports[0], note=_note(target, [ip for port in ports for ip in port.ips]))
-        found = await reading.service(service) if service else None
-        if found is not None:
-            return Target(service=found, note=_note(target, found.ips))
+            return Target(
+                port=ports[0], note=_resolution_note(target, [ip for port in ports for ip in port.ips])
+            )
+        record = await reading.service(service) if service else None
+        if record is not None:
+            return Target(service=record, note=_resolution_note(target, record.ips))
     return None
 
 
-def _candidates(
+def _candidate_names(
     name: str, networks: Sequence[Network], domains: set[str]
 ) -> Iterator[tuple[str, Sequence[Network]]]:
     """The names that may be meant, and in which networks each."""
-    stripped = [name.removesuffix(f".{each}") for each in sorted(domains) if name.endswith(f".{each}")]
-    for each in (*stripped, name):
-        yield each, networks
+    stripped = [name.removesuffix(f".{domain}") for domain in sorted(domains) if name.endswith(f".{domain}")]
+    for candidate in (*stripped, name):
+        yield candidate, networks
         for network in networks:
-            within = each.removesuffix(f".{network.name.lower()}")
-            if within != each:
+            within = candidate.removesuffix(f".{network.name.lower()}")
+            if within != candidate:
                 yield within, [network]
 
 
-async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
+async def _ports_named(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
     """Those of the first network in which ports go by this name."""
     prefixes = [keys.called.prefix(network.id, name) for network in networks]
-    called = await store.snapshots(prefixes)
-    own = {network.id: keys.name(Port.kind, network.project, name) for network in networks}
-    claims = await read_all(store, sorted(set(own.values())))
-    for network, found in zip(networks, called, strict=True):
-        ids = {key.rpartition("/")[2] for key in found.items}
-        claim = claims.get(own[network.id])
+    snapshots = await store.snapshots(prefixes)
+    claim_keys = {network.id: keys.name(Port.kind, network.project, name) for network in networks}
+    claims = await read_all(store, sorted(set(claim_keys.values())))
+    for network, snapshot in zip(networks, snapshots, strict=True):
+        ids = {key.rpartition("/")[2] for key in snapshot.items}
+        claim = claims.get(claim_keys[network.id])
         if claim is not None and claim.value.decode().startswith(network.id):
             ids.add(claim.value.decode())
         records = [keys.port(network.id, id) for id in sorted(ids)]
@@ -173,20 +181,20 @@ async def _ports(store: Store, networks: Sequence[Network], name: str) -> list[P
     return []
 
 
-async def _tasks(reading: ViewReader, store: Store, service: str, target: str) -> Target | None:
+async def _first_task(reading: ViewReader, store: Store, service: str, target: str) -> Target | None:
     """The first of the endpoints behind a service."""
     await reading.service(service)
-    backends = [each for each in reading.stored.backends if each.service == service]
+    backends = [backend for backend in reading.stored.backends if backend.service == service]
     records = await read_all(store, ports_of_backends(backends))
-    ports = sorted(readable(Port, records), key=lambda each: each.name)
-    addresses = [ip for each in backends if each.port is None for ip in each.ips]
-    note = _note(target, [*(ip for port in ports for ip in port.ips), *addresses])
+    ports = sorted(readable(Port, records), key=lambda port: port.name)
+    addresses = [ip for backend in backends if backend.port is None for ip in backend.ips]
+    note = _resolution_note(target, [*(ip for port in ports for ip in port.ips), *addresses])
     if ports:
         return Target(port=ports[0], note=note)
     return Target(address=addresses[0], note=note) if addresses else None
 
 
-def _note(name: str, addresses: Sequence[str]) -> str:
+def _resolution_note(name: str, addresses: Sequence[str]) -> str:
     shown = ", ".join(addresses[:4]) + (", ..." if len(addresses) > 4 else "")
     return f"name {name!r} -> {shown or 'no address'}"
 
@@ -204,24 +212,32 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
 
     A question without a number takes the first published port. Raises NotFound, IntentError, StoreError.
     """
-    targets = await _targets(store, project, name)
-    target, ids = targets[0], {each.id for each in targets}
+    targets = await _service_or_ports(store, project, name)
+    target, ids = targets[0], {target.id for target in targets}
     of_floating, of_published = await store.snapshots([keys.FLOATING, keys.PUBLICATIONS])
-    floating = {each.id: each for each in readable(FloatingAddress, of_floating.items)}
+    floating = {floating_ip.id: floating_ip for floating_ip in readable(FloatingAddress, of_floating.items)}
     published = [
-        each for each in readable(Publication, of_published.items) if ids & {each.port, each.service}
+        publication
+        for publication in readable(Publication, of_published.items)
+        if ids & {publication.port, publication.service}
     ]
-    own = [each.address for each in floating.values() if each.port in ids]
-    own = [each for each in own if version_of(each) == version]
+    floating_ips = [floating_ip.address for floating_ip in floating.values() if floating_ip.port in ids]
+    floating_ips = [address for address in floating_ips if version_of(address) == version]
     hosts, uplink = await host_states(store), await find_host_uplink(store)
-    for each in _fitting(published, asked) if asked.number or not own else ():
-        if each.floating in floating:
-            addresses = [floating[each.floating].address]
+    for publication in _matching_publications(published, asked) if asked.number or not floating_ips else ():
+        if publication.floating in floating:
+            addresses = [floating[publication.floating].address]
         else:
-            addresses = list(_addresses(each, hosts, is_own=uplink is not None and each.network == uplink.id))
+            addresses = list(
+                _publishing_addresses(
+                    publication, hosts, is_host_uplink=uplink is not None and publication.network == uplink.id
+                )
+            )
         for address in (address for address in addresses if version_of(address) == version):
-            return Entrance(address, each.protocol, each.public_number)
-    if isinstance(target, Port) and (direct := [*own, *(a for a in target.ips if version_of(a) == version)]):
+            return Entrance(address, publication.protocol, publication.public_number)
+    if isinstance(target, Port) and (
+        direct := [*floating_ips, *(a for a in target.ips if version_of(a) == version)]
+    ):
         return asked._replace(address=direct[0])
     at = f" at {asked.number}/{asked.protocol}" if asked.number else ""
     raise IntentError(
@@ -230,37 +246,39 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
     )
 
 
-async def _targets(store: Store, project: str, name: str) -> Sequence[Port | Service]:
+async def _service_or_ports(store: Store, project: str, name: str) -> Sequence[Port | Service]:
     """Return a service, or the ports that a name means: those with egress first."""
-    own, lookup = await of_project(store, project, name), PortLookup(store, project)
-    if own is not None and own.service is not None:
-        return [own.service]
+    in_project, lookup = await find_in_project(store, project, name), PortLookup(store, project)
+    if in_project is not None and in_project.service is not None:
+        return [in_project.service]
     ports = await lookup.ports(name)
-    egress = {id: await lookup.egress(port) for id, port in {each.network: each for each in ports}.items()}
-    return sorted(ports, key=lambda each: egress[each.network])
+    egress = {id: await lookup.egress(port) for id, port in {port.network: port for port in ports}.items()}
+    return sorted(ports, key=lambda port: egress[port.network])
 
 
-def _fitting(published: Sequence[Publication], asked: Entrance) -> list[Publication]:
+def _matching_publications(published: Sequence[Publication], asked: Entrance) -> list[Publication]:
     """Return those with the number outside, then those with that number inside."""
     if not asked.number:
-        return sorted(published, key=lambda each: each.public_number)
-    alike = [each for each in published if each.protocol is asked.protocol]
+        return sorted(published, key=lambda publication: publication.public_number)
+    alike = [publication for publication in published if publication.protocol is asked.protocol]
     return [
-        *(each for each in alike if each.public_number == asked.number),
-        *(each for each in alike if each.target_port == asked.number),
+        *(publication for publication in alike if publication.public_number == asked.number),
+        *(publication for publication in alike if publication.target_port == asked.number),
     ]
 
 
-def _addresses(publication: Publication, hosts: Sequence[HostState], *, is_own: bool) -> Iterator[str]:
-    """Yield the addresses of the hosts that publish a port. `is_own`: by the host uplink."""
+def _publishing_addresses(
+    publication: Publication, hosts: Sequence[HostState], *, is_host_uplink: bool
+) -> Iterator[str]:
+    """Yield the addresses of the hosts that publish a port. `is_host_uplink`: by the host uplink."""
     for host in hosts:
         if host.live is None or publication.host not in (None, host.host.name):
             continue
-        if is_own:
+        if is_host_uplink:
             for address in host.live.addresses:
                 listener = publication.listeners[0]._replace(address=address)
-                if any(listener.overlaps(each) for each in publication.listeners):
+                if any(listener.overlaps(bound) for bound in publication.listeners):
                     yield address
         else:
-            exits = (each for each in host.exits if each.network == publication.network)
-            yield from (fixed.address for each in exits for fixed in each.addresses)
+            snat_records = (snat for snat in host.exits if snat.network == publication.network)
+            yield from (fixed.address for snat in snat_records for fixed in snat.addresses)

@@ -73,42 +73,42 @@ def leave(
         return Leaving(router=router.name, network=gateway.network, reason=reason)
     leaving = Leaving(router=router.name, network=external.name)
     if is_host_uplink(external):
-        if reason := _not_served(stored, router, sender, source):
+        if reason := _explain_not_served(stored, router, sender, source):
             return replace(leaving, reason=reason)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
             return leaving
         note = f"{target} is host {sender.host!r} itself, whose firewall decides from there on"
         return replace(leaving, source=source, whose="its own address", note=note)
-    floating = _floating(stored, sender, source, external)
+    floating = _floating_ip_of(stored, sender, source, external)
     if floating is not None:
-        way = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
-    elif reason := _not_served(stored, router, sender, source):
-        way = (sender.host or "", "", "", reason)
+        translation = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
+    elif reason := _explain_not_served(stored, router, sender, source):
+        translation = (sender.host or "", "", "", reason)
     elif _is_translated_to_ours(stored, gateway, sender, source, target):
-        way = _by_own_host(stored, sender, external, source)
+        translation = _by_own_host(stored, sender, external, source)
     elif gateway.routes_v4 and _is_hairpin(stored, router, gateway, target):
-        way = _by_gateway_host(stored, gateway, router, sender, source)
-        leaving = replace(leaving, note=_uncertainty(stored, gateway, router, sender))
+        translation = _by_gateway_host(stored, gateway, router, sender, source)
+        leaving = replace(leaving, note=_gateway_host_note(stored, gateway, router, sender))
     elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
         host, _, _, reason = _by_gateway_host(stored, gateway, router, sender, source)
-        way = (host, source, _ROUTED, reason)
-        note = _uncertainty(stored, gateway, router, sender)
+        translation = (host, source, _ROUTED, reason)
+        note = _gateway_host_note(stored, gateway, router, sender)
         leaving = replace(leaving, condition=route_back(stored, router, sender, source), note=note)
     elif gateway.is_routed(source):
-        way = (sender.host or "", source, _ROUTED, _unannounced(stored, sender, source))
+        translation = (sender.host or "", source, _ROUTED, _explain_unannounced(stored, sender, source))
         leaving = replace(leaving, condition=route_back(stored, router, sender, source))
         if is_unique_local(source):
-            leaving = replace(leaving, note=_no_route_back(source, router, external))
+            leaving = replace(leaving, note=_unique_local_note(source, router, external))
     elif ":" not in source and not gateway.snat:
         reason = f"router {router.name!r} has no SNAT: only ports with a floating IP have egress"
-        way = (sender.host or "", "", "", reason)
+        translation = (sender.host or "", "", "", reason)
     elif gateway.hosts:
-        way = _by_gateway_host(stored, gateway, router, sender, source)
-        leaving = replace(leaving, note=_uncertainty(stored, gateway, router, sender))
+        translation = _by_gateway_host(stored, gateway, router, sender, source)
+        leaving = replace(leaving, note=_gateway_host_note(stored, gateway, router, sender))
     else:
-        way = _by_own_host(stored, sender, external, source)
-    host, seen_as, whose, reason = way
+        translation = _by_own_host(stored, sender, external, source)
+    host, seen_as, whose, reason = translation
     next_hop, missing = _next_hop(stored, router, external, target)
     return replace(
         leaving,
@@ -126,12 +126,12 @@ def router_to_host(stored: Stored, sender: Port, target: str) -> Router | None:
     network, host = stored.networks.get(sender.network), stored.hosts.get(sender.host or "")
     if network is None or not (network.is_host_routed or network.reaches_metadata):
         return None
-    for each in (each for each in stored.interfaces if each.network == network.id):
-        router = stored.routers.get(each.router)
+    for interface in (interface for interface in stored.interfaces if interface.network == network.id):
+        router = stored.routers.get(interface.router)
         external = stored.networks.get(router.gateway.network) if router and router.gateway else None
         if router is None or not router.enabled or external is None or not is_host_uplink(external):
             continue
-        is_gateway = target == each.address and is_routed_by(host, network, each.subnet)
+        is_gateway = target == interface.address and is_routed_by(host, network, interface.subnet)
         if is_gateway or (target == METADATA_V4 and network.reaches_metadata):
             return router
     return None
@@ -154,7 +154,7 @@ def leave_directly(stored: Stored, sender: Port, source: str, next_hop: str) -> 
 def not_on_wire(stored: Stored, network: Network, host: str) -> str:
     """Return why the endpoints that a host has on a physical network are cut off from it; "" if not."""
     live = stored.hosts.get(host)
-    if live is None or any(physical_of(each) in live.uplinks for each in network.segments):
+    if live is None or any(physical_of(segment) in live.uplinks for segment in network.segments):
         return ""
     segments = " or ".join(map(repr, network.segments))
     return f"host {host!r} has no uplink to {segments}: add one to its bridge_mappings"
@@ -166,9 +166,9 @@ def route_back(stored: Stored, router: Router, port: Port, address: str) -> str:
     assert gateway is not None
     if external_subnet(stored, gateway.network, address) is not None:
         return ""
-    own = [each.prefix for each in stored.subnets.values() if each.network == port.network]
-    own += (each.destination for each in router.routes)
-    prefix = next((each for each in own if span(each).covers(span(address))), address)
+    prefixes = [subnet.prefix for subnet in stored.subnets.values() if subnet.network == port.network]
+    prefixes += (route.destination for route in router.routes)
+    prefix = next((candidate for candidate in prefixes if span(candidate).covers(span(address))), address)
     network = stored.name_of("network", gateway.network)
     if (of_router := gateway.address(version_of(address))) is not None:
         return f"the routers of network {network!r} route {prefix} to {of_router} of router {router.name!r}"
@@ -186,15 +186,17 @@ def route_in(topology: Topology, router: Router, address: str) -> Route | None:
     return longest_route(inward, address)
 
 
-def _not_served(stored: Stored, router: Router, sender: Port, source: str) -> str:
+def _explain_not_served(stored: Stored, router: Router, sender: Port, source: str) -> str:
     """Return why the router's gateway has no route back to a source; "" if it has."""
     topology = topology_of(stored)
-    served = (each for each in topology.served_by(router.id) if each.version == version_of(source))
-    is_served = any(each.network == sender.network for each in served)
+    served = (
+        interface for interface in topology.served_by(router.id) if interface.version == version_of(source)
+    )
+    is_served = any(interface.network == sender.network for interface in served)
     if is_served and (not gateway_hosts(router) or route_in(topology, router, source) is not None):
         return ""
-    way_out = f"'plait router route add {router.name} PREFIX --next-hop ADDRESS' adds one"
-    return f"router {router.name!r} has no route back to {source}: {way_out}"
+    remedy = f"'plait router route add {router.name} PREFIX --next-hop ADDRESS' adds one"
+    return f"router {router.name!r} has no route back to {source}: {remedy}"
 
 
 def _is_translated_to_ours(
@@ -202,27 +204,35 @@ def _is_translated_to_ours(
 ) -> bool:
     """Whether the sender's host translates routed IPv6. Beside gateway hosts it may lack an address."""
     external = stored.networks[gateway.network]
-    if ":" not in source or not gateway.is_routed(source) or not _is_ours(stored, external, target):
+    if ":" not in source or not gateway.is_routed(source) or not _is_in_pool(stored, external, target):
         return False
     return not gateway.hosts or not _by_own_host(stored, sender, external, source)[-1]
 
 
 def _is_hairpin(stored: Stored, router: Router, gateway: RouterGateway, target: str) -> bool:
     """Whether the target is a floating IPv4 address that leads into the router's own networks."""
-    floating = (each for each in stored.floating.values() if each.network == gateway.network)
-    if ":" in target or (found := next((each for each in floating if each.address == target), None)) is None:
+    floating = (
+        floating_ip for floating_ip in stored.floating.values() if floating_ip.network == gateway.network
+    )
+    if (
+        ":" in target
+        or (
+            matching := next((floating_ip for floating_ip in floating if floating_ip.address == target), None)
+        )
+        is None
+    ):
         return False
     topology = topology_of(stored)
-    behind = () if found.router is None else topology.served_by(found.router)
-    networks = {found.port_network, *(each.network for each in behind)}
-    return any(each.network in networks for each in topology.answers_for(router.id))
+    behind = () if matching.router is None else topology.served_by(matching.router)
+    networks = {matching.port_network, *(interface.network for interface in behind)}
+    return any(interface.network in networks for interface in topology.answers_for(router.id))
 
 
 def _needs_gateway_host(
     stored: Stored, gateway: RouterGateway, sender: Port, source: str, external: Network
 ) -> bool:
     """Whether an untranslated packet leaves by a gateway host, because the sender's own can't send it."""
-    cannot = no_uplink(stored, external, sender.host or "") or _unannounced(stored, sender, source)
+    cannot = no_uplink(stored, external, sender.host or "") or _explain_unannounced(stored, sender, source)
     return bool(gateway.hosts) and (":" not in source or bool(cannot))
 
 
@@ -241,14 +251,14 @@ def comes_back_in(stored: Stored, leaving: Leaving, source: str, target: str) ->
 def is_of_own_host(stored: Stored, router: Router, sender: Port, address: str) -> bool:
     """Whether the sender's host has an address on the router's external network."""
     network = None if router.gateway is None else router.gateway.network
-    exits = (each for each in stored.exits if (each.host, each.network) == (sender.host, network))
-    return any(fixed.address == address for each in exits for fixed in each.addresses)
+    snat_records = (snat for snat in stored.exits if (snat.host, snat.network) == (sender.host, network))
+    return any(fixed.address == address for snat in snat_records for fixed in snat.addresses)
 
 
-def _unannounced(stored: Stored, sender: Port, source: str) -> str:
+def _explain_unannounced(stored: Stored, sender: Port, source: str) -> str:
     """Return why the outside can't find an untranslated source; "" if the sender's host answers for it."""
-    announced = (each.ips for each in stored.claims if each.port == sender.id)
-    if source in stored.ips_of(sender) or any(source in each for each in announced):
+    announced = (claim.ips for claim in stored.claims if claim.port == sender.id)
+    if source in stored.ips_of(sender) or any(source in ips for ips in announced):
         return ""
     return f"{source} is no address of port {sender.name!r}, so its host does not answer for it outside"
 
@@ -258,7 +268,7 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
     if not external.enabled:
         name = external.name
         return f"network {name!r} is disabled: 'plait network set {name} --enabled' enables it"
-    if not host or any((each.host, each.network) == (host, external.id) for each in stored.exits):
+    if not host or any((snat.host, snat.network) == (host, external.id) for snat in stored.exits):
         return ""
     if is_host_uplink(external):
         return missing_link(stored, host)
@@ -269,31 +279,36 @@ def no_uplink(stored: Stored, external: Network, host: str) -> str:
     )
 
 
-def no_way_back(stored: Stored, network: Network, port: Port, inside: str) -> str:
+def no_return_route(stored: Stored, network: Network, port: Port, inside: str) -> str:
     """Return why an internal address has no route to the external network; "" if it does."""
     topology = Topology(stored.routers, stored.interfaces, stored.peerings)
     routers = (
-        each for each in stored.routers.values() if each.gateway and each.gateway.network == network.id
+        router
+        for router in stored.routers.values()
+        if router.gateway and router.gateway.network == network.id
     )
     interfaces = (
-        each for by in routers for each in topology.served_by(by.id) if each.network == port.network
+        interface
+        for by in routers
+        for interface in topology.served_by(by.id)
+        if interface.network == port.network
     )
-    if any(span(each.prefix).covers(span(inside)) for each in interfaces):
+    if any(span(interface.prefix).covers(span(inside)) for interface in interfaces):
         return ""
     problem = f"no router connects {inside} of port {port.name!r} to network {network.name!r}"
-    own = stored.networks.get(port.network)
-    if own is not None and own.is_internal:
-        return f"{problem}: {': '.join(no_router_on(own))}"
+    port_network = stored.networks.get(port.network)
+    if port_network is not None and port_network.is_internal:
+        return f"{problem}: {': '.join(no_router_on(port_network))}"
     return f"{problem}: 'plait router set-gateway ROUTER {network.name}' connects them"
 
 
 def external_subnet(stored: Stored, network: str, address: str) -> Subnet | None:
     """The subnet of a network that has an address."""
-    subnets = (each for each in stored.subnets.values() if each.network == network)
-    return next((each for each in subnets if span(each.prefix).covers(span(address))), None)
+    subnets = (subnet for subnet in stored.subnets.values() if subnet.network == network)
+    return next((subnet for subnet in subnets if span(subnet.prefix).covers(span(address))), None)
 
 
-def _is_ours(stored: Stored, external: Network, address: str) -> bool:
+def _is_in_pool(stored: Stored, external: Network, address: str) -> bool:
     """Whether an address outside is Plait's to give."""
     subnet = external_subnet(stored, external.id, address)
     if subnet is None or address == subnet.gateway:
@@ -305,10 +320,17 @@ _Translation = tuple[str, str, str, str]
 """Host, source, whose that is, reason."""
 
 
-def _floating(stored: Stored, sender: Port, source: str, external: Network) -> FloatingAddress | None:
+def _floating_ip_of(stored: Stored, sender: Port, source: str, external: Network) -> FloatingAddress | None:
     wanted = sender.network, source, external.id
     floating = stored.floating.values()
-    return next((each for each in floating if (each.port_network, each.inside, each.network) == wanted), None)
+    return next(
+        (
+            floating_ip
+            for floating_ip in floating
+            if (floating_ip.port_network, floating_ip.inside, floating_ip.network) == wanted
+        ),
+        None,
+    )
 
 
 def _by_host_uplink(
@@ -317,7 +339,7 @@ def _by_host_uplink(
     version = version_of(target)
     addresses = stored.hosts[host].addresses if host in stored.hosts else ()
     # The host's endpoints leave with this address by its default route.
-    source = next((each for each in addresses if version_of(each) == version), None)
+    source = next((address for address in addresses if version_of(address) == version), None)
     guarded = "" if opens is None else guard(stored, target, opens.protocol, opens.number)
     if not host:
         return replace(leaving, reason=guarded)
@@ -337,25 +359,25 @@ def _by_host_uplink(
 def _by_gateway_host(
     stored: Stored, gateway: RouterGateway, router: Router, sender: Port, source: str
 ) -> _Translation:
-    here, called = sender.host or "", ", ".join(gateway.hosts)
+    here, listed = sender.host or "", ", ".join(gateway.hosts)
     known = [host for host in gateway.hosts if host in stored.hosts]
     if not known:
-        return "", "", "", f"no gateway host of router {router.name!r} is alive ({called}): start an agent"
+        return "", "", "", f"no gateway host of router {router.name!r} is alive ({listed}): start an agent"
     # Each host monitors its peers: the store learns of a dead host later, and of a broken path never.
     seen = stored.peers.get(here) or PeerStates(tuple(known))
     living = first_living(known, up=seen.up, here=here, leads_out=seen.leads_out)
     if living is None:
         reason = (
-            f"host {here!r} gets no BFD answer from any gateway host of router {router.name!r} ({called})"
+            f"host {here!r} gets no BFD answer from any gateway host of router {router.name!r} ({listed})"
         )
         return "", "", "", f"{reason}: are their switches running, and does the underlay reach them?"
-    address = same_family((each.address for each in gateway.addresses), source)
+    address = same_family((fixed.address for fixed in gateway.addresses), source)
     if address is None:
         return living, "", "", f"router {router.name!r} has no external address of that IP version"
     return living, address, f"the address of router {router.name!r}", ""
 
 
-def _uncertainty(stored: Stored, gateway: RouterGateway, router: Router, sender: Port) -> str:
+def _gateway_host_note(stored: Stored, gateway: RouterGateway, router: Router, sender: Port) -> str:
     """Return a note if another gateway host than the store suggests may be in use; "" if it is certain."""
     known = [host for host in gateway.hosts if host in stored.hosts]
     if len(known) < 2 or sender.host is None or sender.host in stored.peers:
@@ -366,7 +388,7 @@ def _uncertainty(stored: Stored, gateway: RouterGateway, router: Router, sender:
     )
 
 
-def _no_route_back(source: str, router: Router, external: Network) -> str:
+def _unique_local_note(source: str, router: Router, external: Network) -> str:
     command = f"plait router set-gateway {router.name} {external.name} --v6 nat66"
     return (
         f"{source} is a unique local address, so answers come back only if network {external.name!r} has a "
@@ -376,10 +398,12 @@ def _no_route_back(source: str, router: Router, external: Network) -> str:
 
 def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -> _Translation:
     host = sender.host or ""
-    exit = next((each for each in stored.exits if (each.host, each.network) == (host, external.id)), None)
-    if exit is None:
+    snat_record = next(
+        (snat for snat in stored.exits if (snat.host, snat.network) == (host, external.id)), None
+    )
+    if snat_record is None:
         return host, "", "", no_uplink(stored, external, host)
-    address = same_family((each.address for each in exit.addresses), source)
+    address = same_family((fixed.address for fixed in snat_record.addresses), source)
     if address is None:
         reason = f"host {host!r} has no address of that IP version on network {external.name!r}"
         return (
@@ -393,7 +417,7 @@ def _by_own_host(stored: Stored, sender: Port, external: Network, source: str) -
 
 def same_family(addresses: Iterable[str], other: str) -> str | None:
     """Return the first of the addresses that has the IP version of the other one."""
-    return next((each for each in addresses if (":" in each) == (":" in other)), None)
+    return next((address for address in addresses if (":" in address) == (":" in other)), None)
 
 
 def _next_hop(stored: Stored, router: Router, external: Network, target: str) -> tuple[str, str]:
@@ -401,11 +425,15 @@ def _next_hop(stored: Stored, router: Router, external: Network, target: str) ->
     if external_subnet(stored, external.id, target) is not None:
         return target, ""
     routes = external_routes(router, stored.subnets.values())
-    if covering := [each for each in routes if span(each.destination).covers(span(target))]:
-        return max(covering, key=lambda each: span(each.destination).bits).next_hops[0], ""
+    if covering := [route for route in routes if span(route.destination).covers(span(target))]:
+        return max(covering, key=lambda route: span(route.destination).bits).next_hops[0], ""
     version = 6 if ":" in target else 4
-    own = [each for each in stored.subnets.values() if each.network == external.id]
-    gateways = [each.gateway for each in own if each.version == version and each.gateway is not None]
+    subnets = [subnet for subnet in stored.subnets.values() if subnet.network == external.id]
+    gateways = [
+        candidate.gateway
+        for candidate in subnets
+        if candidate.version == version and candidate.gateway is not None
+    ]
     if not gateways:
         return "", f"network {external.name!r} has no IPv{version} subnet with a gateway: give it one"
     return gateways[0], ""
@@ -421,5 +449,5 @@ def missing_link(stored: Stored, host: str) -> str:
 def guard(stored: Stored, target: str, protocol: Protocol, number: int) -> str:
     """Return why no endpoint may open this connection; "" if it may."""
     hosts = stored.hosts.values()
-    is_in_mesh = any(each.encryption and each.vtep == target for each in hosts)
+    is_in_mesh = any(host.encryption and host.vtep == target for host in hosts)
     return GUARDED if is_in_mesh or is_closed(hosts, protocol, target, number) else ""

@@ -31,7 +31,7 @@ from plait.diagnose.tracing import (
     TraceVerdict,
     Tracing,
     answered_mac,
-    question_text,
+    neighbour_request_text,
 )
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number, multicast_mac
@@ -61,41 +61,45 @@ async def trace(
     """
     ends = Ends(store, project, knowledge)
     pairs = await ends.pairs(source, target)
-    verdicts = [await _between(await ends.records(each.sender), each, probe) for each in pairs]
-    reasons = ["" if each.is_well else each.reason or "its answer does not come back" for each in verdicts]
-    shown = min(verdicts, key=lambda each: not each.is_well)
+    verdicts = [await _trace_pair(await ends.records(pair.sender), pair, probe) for pair in pairs]
+    reasons = [
+        "" if verdict.is_well else verdict.reason or "its answer does not come back" for verdict in verdicts
+    ]
+    shown = min(verdicts, key=lambda verdict: not verdict.is_well)
     return replace(shown, notes=(*shown.notes, *ends.notes(reasons)))
 
 
-async def _between(records: QuestionRecords, pair: Pair, probe: Probe) -> TraceVerdict:
+async def _trace_pair(records: QuestionRecords, pair: Pair, probe: Probe) -> TraceVerdict:
     sender, resolved = pair
     if resolved.port is not None:
-        await records.at([resolved.port])
-    has = resolved.service.ips if resolved.service is not None else ()
+        await records.read_ports([resolved.port])
+    target_ips = resolved.service.ips if resolved.service is not None else ()
     if resolved.port is not None:
-        has = records.stored.ips_of(resolved.port)
+        target_ips = records.stored.ips_of(resolved.port)
     address = resolved.address or next(
-        (each for each in has if same_family(sender.ips, each) is not None), ""
+        (ip for ip in target_ips if same_family(sender.ips, ip) is not None), ""
     )
     resolved = replace(resolved, address=address)
-    own = same_family(sender.ips, address) if address else None
+    source_ip = same_family(sender.ips, address) if address else None
     if resolved.service is not None:
-        await records.service(resolved.service.id)
-        for each in backend_addresses(records.stored, resolved.service, address) if own else ():
-            await records.between(sender, own or "", each)
-    elif own is not None and ip_address(address).is_multicast:
-        await records.subscribers(sender)
-    elif own is not None:
-        holders = await records.between(sender, own, address)
+        await records.read_service(resolved.service.id)
+        for backend_ip in backend_addresses(records.stored, resolved.service, address) if source_ip else ():
+            await records.read_path(sender, source_ip or "", backend_ip)
+    elif source_ip is not None and ip_address(address).is_multicast:
+        await records.read_subscribers(sender)
+    elif source_ip is not None:
+        holders = await records.read_path(sender, source_ip, address)
         resolved = replace(resolved, port=resolved.port or next(iter(holders), None))
-        is_unknown = not holders and any(each.network == sender.network for each in _around(records, address))
-        if is_unknown or any(each.has_unknown_addresses for each in records.stored.ports.values()):
-            await records.subscribers(sender)  # Requests may be flooded.
-    await records.outside()
+        is_unknown = not holders and any(
+            subnet.network == sender.network for subnet in _subnets_containing(records, address)
+        )
+        if is_unknown or any(port.has_unknown_addresses for port in records.stored.ports.values()):
+            await records.read_subscribers(sender)  # Requests may be flooded.
+    await records.read_snat_addresses()
     is_ours = await records.is_ours_outside(address) if address else False
-    if is_ours and own is not None:
+    if is_ours and source_ip is not None:
         # At an address of the sender's own host a packet comes in without having left.
-        await enter(records, Entering(own, address, probe.protocol, probe.number))
+        await enter(records, Entering(source_ip, address, probe.protocol, probe.number))
     unready = await records.unready()
     tracing = _FromInside(records.stored, unready, sender, resolved, probe, is_ours_outside=is_ours)
     verdict = tracing.run()
@@ -104,8 +108,8 @@ async def _between(records: QuestionRecords, pair: Pair, probe: Probe) -> TraceV
     return verdict
 
 
-def _around(records: QuestionRecords, address: str) -> list[Subnet]:
-    return [each for each in records.stored.subnets.values() if span(each.prefix).covers(span(address))]
+def _subnets_containing(records: QuestionRecords, address: str) -> list[Subnet]:
+    return [subnet for subnet in records.stored.subnets.values() if span(subnet.prefix).covers(span(address))]
 
 
 class _FromInside(Tracing):
@@ -145,47 +149,47 @@ class _FromInside(Tracing):
     def _send(self) -> str:
         if not self._address:
             return no_common_version(self._source, self._target or self._service)
-        own = same_family(self._source.ips, self._address)
-        if own is None:
+        source_ip = same_family(self._source.ips, self._address)
+        if source_ip is None:
             version = ip_address(self._address).version
             return f"port {self._source.name!r} has no IPv{version} address: give it one"
         if ip_address(self._address).is_multicast:
-            return self._send_to(multicast_mac(self._address), own)
-        hop, way = self._check.places(self._source, own, self._address)
-        if way.is_outside and self._target is None and self._service is None:
-            leaving = self._add_outside_neighbour(own, self._address, way)
+            return self._send_to(multicast_mac(self._address), source_ip)
+        hop, routing = self._check.route_packet(self._source, source_ip, self._address)
+        if routing.is_outside and self._target is None and self._service is None:
+            leaving = self._add_outside_neighbour(source_ip, self._address, routing)
             self.note(leaving.reason, leaving.note)
-        for each in backend_addresses(self._stored, self._service, own) if self._service else ():
-            onward = self._check.to_address(self._source, hop, each)
+        for backend_ip in backend_addresses(self._stored, self._service, source_ip) if self._service else ():
+            onward = self._check.to_address(self._source, hop, backend_ip)
             if onward.is_outside:
-                self._add_outside_neighbour(own, each, onward)
+                self._add_outside_neighbour(source_ip, backend_ip, onward)
         if hop.reason or (hop.gateway is None and not hop.machine and self._is_elsewhere()):
             # Seen as a packet, too, so that it is sure that nothing gets through.
             if self._target is not None:
-                self._send_to(mac_number(self._target.mac), own)
-            return self._no_first_hop(hop)
-        self._note_route(hop, way)
+                self._send_to(mac_number(self._target.mac), source_ip)
+            return self._explain_no_first_hop(hop)
+        self._note_route(hop, routing)
         if hop.is_port:
-            self._target = next(iter(self._check.holders(way.hops)), None)
+            self._target = next(iter(self._check.holders(routing.hops)), None)
         elif hop.machine and self._target is not None:
             self._is_across_vrf = (
-                way.hops == ((self._target.network, self._address),) and self._is_elsewhere()
+                routing.hops == ((self._target.network, self._address),) and self._is_elsewhere()
             )
             self._is_tracked |= self._is_across_vrf
-        mac = self._ask(self._source, own, hop, self._address)
+        mac = self._resolve_next_hop(self._source, source_ip, hop, self._address)
         if mac is None:
-            return self._unanswered(hop)
+            return self._explain_unanswered(hop)
         if self._probe.kind is ProbeKind.ARP:
             self._verdict.is_delivered = True
             return ""
-        return self._send_to(mac, own) or self._send_back(own)
+        return self._send_to(mac, source_ip) or self._send_back(source_ip)
 
-    def _add_outside_neighbour(self, own: str, target: str, way: PacketPath) -> Leaving:
+    def _add_outside_neighbour(self, source_ip: str, target: str, routing: PacketPath) -> Leaving:
         """Give hosts a MAC for the next hop outside, because no record has it."""
-        assert way.router is not None
+        assert routing.router is not None
         self._is_tracked = True
-        leaving = leave(self._stored, self._source, own, target, way.router)
-        gateway = way.router.gateway
+        leaving = leave(self._stored, self._source, source_ip, target, routing.router)
+        gateway = routing.router.gateway
         if gateway is not None and leaving.next_hop:
             self._stored.neighbours += (Neighbour(gateway.network, leaving.next_hop, MAC_OUTSIDE),)
         return leaving
@@ -193,28 +197,32 @@ class _FromInside(Tracing):
     def _is_elsewhere(self) -> bool:
         return self._target is not None and self._target.network != self._source.network
 
-    def _no_first_hop(self, hop: FirstHop) -> str:
+    def _explain_no_first_hop(self, hop: FirstHop) -> str:
         here = self._source.network
-        if any(each.network == here for each in self._stored.interfaces):
-            return hop.reason or f"{self._address} means another endpoint in network {self._network(here)!r}"
+        if any(interface.network == here for interface in self._stored.interfaces):
+            return (
+                hop.reason
+                or f"{self._address} means another endpoint in network {self._network_name(here)!r}"
+            )
         if self._target is None:
-            return self._no_holder()
-        self._verdict.way_out = remedy.join(self._stored, self._source, self._target)
-        places = ", ".join(
-            f"{port.name!r} is in {self._network(port.network)!r}" for port in (self._source, self._target)
+            return self._explain_no_holder()
+        self._verdict.remedy = remedy.join(self._stored, self._source, self._target)
+        locations = ", ".join(
+            f"{port.name!r} is in {self._network_name(port.network)!r}"
+            for port in (self._source, self._target)
         )
-        return f"networks are isolated: {places}, and nothing joins them"
+        return f"networks are isolated: {locations}, and nothing joins them"
 
-    def _network(self, id: str) -> str:
+    def _network_name(self, id: str) -> str:
         return self._stored.name_of("network", id)
 
-    def _note_route(self, hop: FirstHop, way: PacketPath) -> None:
+    def _note_route(self, hop: FirstHop, routing: PacketPath) -> None:
         self.note(hop.note)
-        if len(way.hops) > 1:
-            hops = ", ".join(address for _, address in way.hops)
+        if len(routing.hops) > 1:
+            hops = ", ".join(address for _, address in routing.hops)
             self.note(f"one of several next hops ({hops}), chosen by a hash: the path of one is shown")
 
-    def _unanswered(self, hop: FirstHop) -> str:
+    def _explain_unanswered(self, hop: FirstHop) -> str:
         if self._target is not None and self._target.id == self._source.id:
             return f"{self._address} is the sender's own address: it never leaves the endpoint"
         if hop.gateway is not None:
@@ -222,21 +230,23 @@ class _FromInside(Tracing):
         if self._target is not None:
             return self._not_ready(self._target) or str(self._last.path.losses[0])
         if arrivals := self._last.path.arrivals:
-            flooded = ", ".join(repr(self._stored.name_of("station", each.port)) for each in arrivals[:3])
+            flooded = ", ".join(
+                repr(self._stored.name_of("station", arrival.port)) for arrival in arrivals[:3]
+            )
             self.note(f"the request is flooded to ports with unknown addresses, which may answer: {flooded}")
-        return self._no_holder(hop.machine)
+        return self._explain_no_holder(hop.machine)
 
-    def _no_holder(self, address: str = "") -> str:
-        network = self._network(self._source.network)
-        self._verdict.way_out = f"'plait port list --network {network}' shows the addresses that are there"
+    def _explain_no_holder(self, address: str = "") -> str:
+        network = self._network_name(self._source.network)
+        self._verdict.remedy = f"'plait port list --network {network}' shows the addresses that are there"
         return f"no port in network {network!r} has the address {address or self._address}"
 
-    def _send_to(self, mac: int, own: str) -> str:
+    def _send_to(self, mac: int, source_ip: str) -> str:
         """Send the packet itself; a reason if it does not arrive where it should."""
         path = self._send_from(
             self._source,
-            f"{self._probe.name} {own} to {self._address}",
-            self._probe.packet(mac_number(self._source.mac), mac, own, self._address),
+            f"{self._probe.name} {source_ip} to {self._address}",
+            self._probe.packet(mac_number(self._source.mac), mac, source_ip, self._address),
         )
         if any(leg.member_port for leg in path.legs):
             self.note("functions are assumed to forward it; a hash decides which of their members does")
@@ -252,42 +262,44 @@ class _FromInside(Tracing):
             self._verdict.is_delivered = True
             return ""
         if path.arrivals:
-            others = ", ".join(repr(self._stored.name_of("station", each.port)) for each in path.arrivals)
+            others = ", ".join(
+                repr(self._stored.name_of("station", arrival.port)) for arrival in path.arrivals
+            )
             return f"it reaches {others} instead"
         if self._target is not None and (why := self._not_ready(self._target)):
             return why
-        self._verdict.way_out = self._remedy(own)
-        return self._loss()
+        self._verdict.remedy = self._remedy(source_ip)
+        return self._explain_loss()
 
     def _across_vrf(self, sent: Path, receiver: Port, state: State) -> Path:
         """Send a packet that has left to a port in another network of the VRF, as the router outside does."""
         packet, host = sent.departures[0].packet, receiver.host or ""
         macs = {"eth_src": mac_number(MAC_OUTSIDE), "eth_dst": mac_number(receiver.mac)}
-        segment = self._site(host).segment_of(self._stored.networks[receiver.network])
+        segment = self._simulate_host(host).segment_of(self._stored.networks[receiver.network])
         what = f"{address_of(packet, 'src')} to {address_of(packet, 'dst')}, from the router outside"
         return self._send_in(host, segment, what, Packet({**packet.fields, **macs}, packet.size_bytes), state)
 
-    def _remedy(self, own: str) -> str:
+    def _remedy(self, source_ip: str) -> str:
         """Return the remedy for the packet that was dropped."""
         last = self._last
         if self._is_denied and self._service is not None:
             asked = f"{self._source.name} {self._service.name} --port {self._probe.number}"
             return f"'plait why {asked}' shows the rules that each backend has"
-        attempt = first_packet(own, self._address, self._probe.protocol, self._probe.number)
+        attempt = first_packet(source_ip, self._address, self._probe.protocol, self._probe.number)
         if self._is_denied:
             judgements = self._check.request(self._source, attempt).judgements
             return remedy.allow_first(self._stored, judgements, attempt)
         network = self._stored.networks[(self._target or self._source).network]
-        view = self._verdict.sites[self._source.host or ""].view
+        view = self._verdict.hosts[self._source.host or ""].view
         mtu_bytes = view.mtu_bytes(network)
         if mtu_bytes is not None and (last.packet.size_bytes or 0) - ETHERNET_HEADER_BYTES > mtu_bytes:
             return f"network {network.name!r} carries up to {mtu_bytes} bytes: give the endpoint this MTU"
-        _, way = self._check.places(self._source, own, self._address)
-        return "" if way.router is None or not way.reason else remedy.route(way, self._address)
+        _, routing = self._check.route_packet(self._source, source_ip, self._address)
+        return "" if routing.router is None or not routing.reason else remedy.route(routing, self._address)
 
     # -- and back
 
-    def _send_back(self, own: str) -> str:
+    def _send_back(self, source_ip: str) -> str:
         """Send the target's answer; return the reason if it is dropped."""
         sent = self._last
         if sent.path.answer is not None:
@@ -299,16 +311,16 @@ class _FromInside(Tracing):
             path = self._answer_received(sent.path)
             if self._is_across_vrf and not isinstance(path, str) and path.departures:
                 path = self._across_vrf(path, self._source, ANSWER)
-            return path if isinstance(path, str) else self._came_back(path)
+            return path if isinstance(path, str) else self._check_answer(path)
         answerer = self._target
         if answerer is None or self._address not in self._stored.ips_of(answerer):
             self.note("it is forwarded from there; its answer is not known")
             return ""
-        path = self._send_answer(answerer, sent.packet, self._address, own)
+        path = self._send_answer(answerer, sent.packet, self._address, source_ip)
         if isinstance(path, str):
             return path
         self._verdict.is_answered = any(arrival.port == self._source.id for arrival in path.arrivals)
-        return "" if self._verdict.is_answered else self._went_astray(path)
+        return "" if self._verdict.is_answered else self._explain_lost_answer(path)
 
     def _answer_from_outside(self, departure: Departure) -> str:
         """Send the answer of an outside host to the packet that left."""
@@ -317,9 +329,9 @@ class _FromInside(Tracing):
             again = f"plait trace --from-outside {address_of(departure.packet, 'src')} {self._address}"
             self.note(f"that address belongs to this cluster, so the packet enters again: see '{again}'")
             return ""
-        return self._came_back(self._answer_departed(departure))
+        return self._check_answer(self._answer_departed(departure))
 
-    def _came_back(self, path: Path) -> str:
+    def _check_answer(self, path: Path) -> str:
         """Return why no answer reached the sender from the address that it asked; "" if one did."""
         for arrival, packet in zip(path.arrivals, path.received, strict=True):
             if arrival.port == self._source.id:
@@ -328,10 +340,10 @@ class _FromInside(Tracing):
                     self._verdict.is_answered = True
                     return ""
                 return f"its answer comes back as one of {seen_as}, which it did not ask"
-        return self._went_astray(path)
+        return self._explain_lost_answer(path)
 
-    def _went_astray(self, answer: Path) -> str:
-        why = self._loss() if answer.losses else "it reaches another port"
+    def _explain_lost_answer(self, answer: Path) -> str:
+        why = self._explain_loss() if answer.losses else "it reaches another port"
         return f"its answer does not come back: {why}"
 
 
@@ -339,7 +351,7 @@ async def trace_in(store: Store, client: str, address: str, probe: Probe) -> Tra
     """Send `probe` from `client` outside to an address there. Raises Invalid, StoreError."""
     records = QuestionRecords(store)
     entering = await enter(records, Entering(*outside_ends(client, address), probe.protocol, probe.number))
-    await records.outside()
+    await records.read_snat_addresses()
     return _FromOutside(records.stored, entering, probe).run()
 
 
@@ -361,17 +373,17 @@ class _FromOutside(Tracing):
             entering = replace(entering, client=link.client, address=link.address)
             self._probe = replace(probe, number=link.number)
         self._entering = entering
-        networks = (each for each in stored.networks.values() if each.physical is not None)
-        self._external = next((each for each in networks if each.name == entering.network), None)
-        self._gateway = "" if self._external is None else _gateway(stored, self._external, entering.client)
+        networks = (network for network in stored.networks.values() if network.physical is not None)
+        self._external = next((network for network in networks if network.name == entering.network), None)
+        self._last_hop = "" if self._external is None else _last_hop(stored, self._external, entering.client)
         if self._external is not None:
             service = verdict.service
             backends = [] if service is None else backend_addresses(stored, service, entering.client)
-            hops = {_gateway(stored, self._external, each) for each in (entering.client, *backends)}
-            statics = (each for router in stored.routers.values() for each in router.routes if backends)
-            hops.update(hop for each in statics for hop in each.next_hops)
+            hops = {_last_hop(stored, self._external, address) for address in (entering.client, *backends)}
+            statics = (route for router in stored.routers.values() for route in router.routes if backends)
+            hops.update(hop for route in statics for hop in route.next_hops)
             stored.neighbours = tuple(
-                Neighbour(self._external.id, each, MAC_OUTSIDE) for each in sorted(hops) if each
+                Neighbour(self._external.id, hop, MAC_OUTSIDE) for hop in sorted(hops) if hop
             )
 
     def run(self) -> TraceVerdict:
@@ -380,7 +392,7 @@ class _FromOutside(Tracing):
         verdict.reason = self._send()
         is_denied = not verdict.is_delivered and verdict.passages and self._is_denied
         if is_denied and arrival is not None and attempt is not None:
-            verdict.way_out = remedy.allow_first(self._stored, [arrival.judgement], attempt)
+            verdict.remedy = remedy.allow_first(self._stored, [arrival.judgement], attempt)
         return verdict
 
     def _send(self) -> str:
@@ -395,11 +407,11 @@ class _FromOutside(Tracing):
             self._verdict.is_delivered = not entering.reason
             return entering.reason
         asked = entering.next_hop or entering.address
-        asking = packets.request(MAC_OUTSIDE, self._gateway or entering.client, asked)
-        question = question_text(asked)
-        mac = answered_mac(self._send_in(host, segment, question, asking))
+        request = packets.request(MAC_OUTSIDE, self._last_hop or entering.client, asked)
+        description = neighbour_request_text(asked)
+        mac = answered_mac(self._send_in(host, segment, description, request))
         if mac is None:
-            return entering.reason or f"no host answers for {asked}: {self._loss()}"
+            return entering.reason or f"no host answers for {asked}: {self._explain_loss()}"
         if self._probe.kind is ProbeKind.ARP:
             self._verdict.is_delivered = True
             return ""
@@ -410,17 +422,17 @@ class _FromOutside(Tracing):
             self._verdict.is_delivered = self._verdict.is_answered = True
             return ""
         if not path.arrivals and not path.departures:
-            return entering.reason or self._loss()
+            return entering.reason or self._explain_loss()
         self._verdict.is_delivered = True
-        return self._answer(path)
+        return self._return_answer(path)
 
-    def _answer(self, sent: Path) -> str:
+    def _return_answer(self, sent: Path) -> str:
         """Send what the endpoint, or a backend outside, answers to what it received."""
         path = self._answer_received(sent) if sent.arrivals else self._answer_departed(sent.departures[0])
         if isinstance(path, str):
             return path
         if not path.departures:
-            return f"its answer does not come back: {self._loss()}"
+            return f"its answer does not come back: {self._explain_loss()}"
         departure = path.departures[0]
         seen_as = address_of(departure.packet, "src")
         if seen_as != self._entering.address:
@@ -430,10 +442,10 @@ class _FromOutside(Tracing):
         return ""
 
 
-def _gateway(stored: Stored, external: Network, client: str) -> str:
+def _last_hop(stored: Stored, external: Network, client: str) -> str:
     """Return the last hop before the host: the client itself, if it is on the external network."""
     if external_subnet(stored, external.id, client) is not None:
         return client
     version = ip_address(client).version
-    of_network = (each for each in stored.subnets.values() if each.network == external.id)
-    return next((each.gateway or "" for each in of_network if each.version == version), "")
+    of_network = (subnet for subnet in stored.subnets.values() if subnet.network == external.id)
+    return next((subnet.gateway or "" for subnet in of_network if subnet.version == version), "")

@@ -67,33 +67,38 @@ class Remark(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def explain(
-    path: Path, site_of: Callable[[str], SimulatedHost], stored: Stored, sender: str
+    path: Path, simulate: Callable[[str], SimulatedHost], stored: Stored, sender: str
 ) -> tuple[Remark, ...]:
     """Return the decisions on a packet that the endpoint at port `sender` sent."""
-    found: list[Remark] = []
+    decisions: list[Remark] = []
     for index, leg in enumerate(path.legs):
-        receiver = next((each.port for each in path.arrivals if each.host == leg.host), "")
-        remarks = *_of_leg(leg, site_of(leg.host), stored, sender, receiver), *_translations(leg)
-        found += (msgspec.structs.replace(each, leg=index) for each in remarks)
-    return tuple(found)
+        receiver = next((arrival.port for arrival in path.arrivals if arrival.host == leg.host), "")
+        remarks = (
+            *_explain_leg(leg, simulate(leg.host), stored, sender, receiver),
+            *_explain_translations(leg),
+        )
+        decisions += (msgspec.structs.replace(remark, leg=index) for remark in remarks)
+    return tuple(decisions)
 
 
-def _of_leg(leg: Leg, site: SimulatedHost, stored: Stored, sender: str, receiver: str) -> Iterator[Remark]:
+def _explain_leg(
+    leg: Leg, simulated: SimulatedHost, stored: Stored, sender: str, receiver: str
+) -> Iterator[Remark]:
     for step in leg.steps:
         if step.flow is None:
             continue
-        entry = site.compiler.flows[step.flow.key]
+        entry = simulated.compiler.flows[step.flow.key]
         if step.table == Table.ROUTE and entry.owner.kind == "router":
-            yield _routed(leg, step.flow, entry.owner, stored)
+            yield _explain_route(leg, step.flow, entry.owner, stored)
         elif step.table in (Table.L2, Table.ENTER_FIT):
-            receiver = _receiver(entry.owner, stored) or receiver
+            receiver = _receiving_port(entry.owner, stored) or receiver
         elif (direction := _RULES.get(Table(step.table))) is not None:
             port = sender if direction is Direction.EGRESS else receiver
             passes = any(isinstance(part, GotoTable) for part in decode_instructions(entry.instructions))
-            yield _judged(leg, direction, entry.owner, stored, port=port, passes=passes)
+            yield _explain_verdict(leg, direction, entry.owner, stored, port=port, passes=passes)
 
 
-def _receiver(owner: Key, stored: Stored) -> str:
+def _receiving_port(owner: Key, stored: Stored) -> str:
     """Return the id of the port to which a flow of this owner delivers; "" if there is none."""
     match owner.kind:
         case "station":
@@ -105,30 +110,30 @@ def _receiver(owner: Key, stored: Stored) -> str:
     return ""
 
 
-def _translations(leg: Leg) -> Iterator[Remark]:
+def _explain_translations(leg: Leg) -> Iterator[Remark]:
     """Yield the translations of addresses and ports on one host."""
     for before, after in leg.translations:
-        yield Remark(host=leg.host, text=f"translated: {_text(before)} becomes {_text(after)}")
+        yield Remark(host=leg.host, text=f"translated: {_ends_text(before)} becomes {_ends_text(after)}")
 
 
-def _text(ends: Ends) -> str:
+def _ends_text(ends: Ends) -> str:
     version = IPv6Address if ends.eth_type == ETH_IPV6 else IPv4Address
     source, target = version(ends.source), version(ends.target)
     if not ends.source_port and not ends.target_port:
         return f"{source} to {target}"
-    return f"{_at(str(source), ends.source_port)} to {_at(str(target), ends.target_port)}"
+    return f"{_socket_text(str(source), ends.source_port)} to {_socket_text(str(target), ends.target_port)}"
 
 
-def _at(address: str, port: int) -> str:
+def _socket_text(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
-def _routed(leg: Leg, flow: Flow, owner: Key, stored: Stored) -> Remark:
-    router, route = stored.name_of("router", owner.id), _destination(flow)
+def _explain_route(leg: Leg, flow: Flow, owner: Key, stored: Stored) -> Remark:
+    router, route = stored.name_of("router", owner.id), _matched_prefix(flow)
     return Remark(host=leg.host, text=f"routed by router {router!r}: {route}", router=router, route=route)
 
 
-def _destination(flow: Flow) -> str:
+def _matched_prefix(flow: Flow) -> str:
     """The prefix that a route's flow matches; one of no bits is not in the match."""
     for part in match_text(flow.match).split(","):
         name, _, value = part.partition("=")
@@ -137,15 +142,17 @@ def _destination(flow: Flow) -> str:
     return EVERYTHING
 
 
-def _judged(leg: Leg, direction: Direction, owner: Key, stored: Stored, *, port: str, passes: bool) -> Remark:
+def _explain_verdict(
+    leg: Leg, direction: Direction, owner: Key, stored: Stored, *, port: str, passes: bool
+) -> Remark:
     name = stored.name_of("station", port)
     where = f"out of {name!r}" if direction is Direction.EGRESS else f"into {name!r}"
     rule = stored.rules.get(owner.id) if owner.kind == "rule" else None
     if rule is not None:
-        return _by_rule(leg, rule, stored, name=name, where=where, is_onward=rule.direction is direction)
+        return _explain_rule(leg, rule, stored, name=name, where=where, is_onward=rule.direction is direction)
     verdict = "allow" if passes else "deny"
     if owner.kind == "policy":
-        groups = " and ".join(repr(stored.name_of("group", each)) for each in owner.id.split(","))
+        groups = " and ".join(repr(stored.name_of("group", id)) for id in owner.id.split(","))
         text = f"no rule decides: the defaults of {groups} {verdict} it {where}"
     elif passes:
         text = f"it is allowed {where} as part of an established connection"
@@ -154,7 +161,7 @@ def _judged(leg: Leg, direction: Direction, owner: Key, stored: Stored, *, port:
     return Remark(host=leg.host, text=text, port=name, is_denied=not passes)
 
 
-def _by_rule(leg: Leg, rule: Rule, stored: Stored, *, name: str, where: str, is_onward: bool) -> Remark:
+def _explain_rule(leg: Leg, rule: Rule, stored: Stored, *, name: str, where: str, is_onward: bool) -> Remark:
     group = stored.name_of("group", rule.group)
     is_denied = rule.action is Action.DENY
     verb = "denies" if is_denied else "allows"
@@ -240,8 +247,8 @@ class TracedPacket(msgspec.Struct, frozen=True):
 
 
 class TraceVerdict(msgspec.Struct, kw_only=True):
-    """The answer. `reason`: why the packet is not delivered; `way_out`: the remedy, if one is known; `notes`:
-    remarkable facts in any case; `sites`: the hosts passed.
+    """The answer. `reason`: why the packet is not delivered; `remedy`: the remedy, if one is known; `notes`:
+    remarkable facts in any case; `hosts`: the hosts passed.
 
     `source` None: it comes from outside, from the address `client`.
     `is_answered`: whether an answer would come back; None: none is to be expected, or it is not known from
@@ -257,10 +264,10 @@ class TraceVerdict(msgspec.Struct, kw_only=True):
     is_delivered: bool = False
     is_answered: bool | None = None
     reason: str = ""
-    way_out: str = ""
+    remedy: str = ""
     notes: tuple[str, ...] = ()
     passages: tuple[TracedPacket, ...] = ()
-    sites: dict[str, SimulatedHost] = {}
+    hosts: dict[str, SimulatedHost] = {}
 
     @property
     def is_well(self) -> bool:
@@ -285,7 +292,7 @@ class Tracing:
         """Add those notes that are new and not empty."""
         self._verdict.notes = tuple(dict.fromkeys((*self._verdict.notes, *filter(None, notes))))
 
-    def _note_route(self, hop: FirstHop, way: PacketPath) -> None:
+    def _note_route(self, hop: FirstHop, routing: PacketPath) -> None:
         """Add notes about the route of a packet, if they concern the sender."""
 
     @property
@@ -295,82 +302,84 @@ class Tracing:
     def _send_from(self, sender: Port, what: str, packet: Packet, state: State = FIRST) -> Path:
         """Send a packet from the endpoint at a port."""
         conditions = Conditions(state, is_tracked=self._is_tracked)
-        path = trace_path(self._site, sender.host or "", sender.id, packet, conditions)
-        return self._record(what, packet, path, sender.id, state)
+        path = trace_path(self._simulate_host, sender.host or "", sender.id, packet, conditions)
+        return self._record_packet(what, packet, path, sender.id, state)
 
     def _send_in(self, host: str, physical: str, what: str, packet: Packet, state: State = FIRST) -> Path:
         """Send a packet from outside to a host."""
-        path = trace_from_outside(self._site, host, physical, packet)
-        return self._record(what, packet, path, "", state)
+        path = trace_from_outside(self._simulate_host, host, physical, packet)
+        return self._record_packet(what, packet, path, "", state)
 
-    def _ask(self, asker: Port, own: str, hop: FirstHop, address: str) -> int | None:
+    def _resolve_next_hop(self, asker: Port, own_ip: str, hop: FirstHop, address: str) -> int | None:
         """The MAC that an endpoint learns of its first hop, if any."""
         asked = (hop.machine or address) if hop.gateway is None else hop.gateway.address
-        path = self._send_from(asker, question_text(asked), packets.request(asker.mac, own, asked))
+        path = self._send_from(
+            asker, neighbour_request_text(asked), packets.request(asker.mac, own_ip, asked)
+        )
         for holder in self._check.holders([(asker.network, asked)]):
-            if any(each.port == holder.id for each in path.arrivals):  # The request was flooded.
+            if any(arrival.port == holder.id for arrival in path.arrivals):  # The request was flooded.
                 return mac_number(dict(self._macs_of(holder)).get(asked, holder.mac))
         # A machine that Plait does not know may answer, and any MAC will do for it.
         return mac_number(MAC_OUTSIDE) if path.departures else answered_mac(path)
 
     def _macs_of(self, port: Port) -> list[tuple[str, str]]:
-        return [pair for each in self._stored.claims if each.port == port.id for pair in each.macs]
+        return [pair for claim in self._stored.claims if claim.port == port.id for pair in claim.macs]
 
     def _answer_received(self, sent: Path) -> Path | str:
         """As `_send_answer`, for the endpoint that a packet has reached, with the addresses that it saw."""
         received, answerer = sent.received[0], self._stored.ports[sent.arrivals[0].port]
-        own, asker = address_of(received, "dst"), address_of(received, "src")
+        own_ip, asker = address_of(received, "dst"), address_of(received, "src")
         if self._verdict.service is not None:
-            self.note(f"sent to backend {answerer.name!r} ({own}): a hash decides which one it is")
-        return self._send_answer(answerer, received, own, asker)
+            self.note(f"sent to backend {answerer.name!r} ({own_ip}): a hash decides which one it is")
+        return self._send_answer(answerer, received, own_ip, asker)
 
     def _answer_departed(self, departure: Departure) -> Path:
         """Send the answer of a machine outside to a packet that left."""
         sent = departure.packet
-        own, asker = address_of(sent, "dst"), address_of(sent, "src")
+        own_ip, asker = address_of(sent, "dst"), address_of(sent, "src")
         if self._verdict.service is not None:
-            self.note(f"sent to backend {own}: a hash decides which one it is")
+            self.note(f"sent to backend {own_ip}: a hash decides which one it is")
         self._verdict.is_answered = False
         answer = packets.answer(sent, sent.fields["eth_dst"], sent.fields["eth_src"])
-        what = f"answer {own} to {asker}, from outside"
+        what = f"answer {own_ip} to {asker}, from outside"
         return self._send_in(departure.host, departure.physical, what, answer, ANSWER)
 
-    def _send_answer(self, answerer: Port, packet: Packet, own: str, asker: str) -> Path | str:
+    def _send_answer(self, answerer: Port, packet: Packet, own_ip: str, asker: str) -> Path | str:
         """Send an endpoint's answer to a packet. Return its path, or the reason why it can't be sent."""
         self._verdict.is_answered = False
-        hop, way = self._check.places(answerer, own, asker)
+        hop, routing = self._check.route_packet(answerer, own_ip, asker)
         if hop.reason:
             return f"its answer does not come back: {hop.reason}"
-        self._note_route(hop, way)
-        mac = self._ask(answerer, own, hop, asker)
+        self._note_route(hop, routing)
+        mac = self._resolve_next_hop(answerer, own_ip, hop, asker)
         if mac is None:
             return f"its answer does not come back: {self._last.path.losses[0]}"
         answer = packets.answer(packet, mac_number(answerer.mac), mac)
-        return self._send_from(answerer, f"answer {own} to {asker}", answer, ANSWER)
+        return self._send_from(answerer, f"answer {own_ip} to {asker}", answer, ANSWER)
 
     @property
     def _is_denied(self) -> bool:
         """Whether a rule or default denied the last packet."""
-        return any(each.is_denied for each in self._last.remarks)
+        return any(remark.is_denied for remark in self._last.remarks)
 
-    def _loss(self) -> str:
+    def _explain_loss(self) -> str:
         """Where the last packet was lost: by the rule that denied it, if one did."""
-        denials = [f"{each.text}, on {each.host}" for each in self._last.remarks if each.is_denied]
+        denials = [f"{remark.text}, on {remark.host}" for remark in self._last.remarks if remark.is_denied]
         return denials[-1] if denials else str(self._last.path.losses[-1])
 
-    def _record(self, what: str, packet: Packet, path: Path, sender: str, state: State) -> Path:
-        remarks = explain(path, self._site, self._stored, sender)
+    def _record_packet(self, what: str, packet: Packet, path: Path, sender: str, state: State) -> Path:
+        remarks = explain(path, self._simulate_host, self._stored, sender)
         self._verdict.passages += (TracedPacket(what, packet, path, sender, state, remarks),)
         return path
 
-    def _site(self, host: str) -> SimulatedHost:
-        if host not in self._verdict.sites:
-            self._verdict.sites[host] = SimulatedHost(self._stored.view(host))
-            self.note(*self._verdict.sites[host].notes)
-        return self._verdict.sites[host]
+    def _simulate_host(self, host: str) -> SimulatedHost:
+        if host not in self._verdict.hosts:
+            self._verdict.hosts[host] = SimulatedHost(self._stored.view(host))
+            self.note(*self._verdict.hosts[host].notes)
+        return self._verdict.hosts[host]
 
 
-def question_text(asked: str) -> str:
+def neighbour_request_text(asked: str) -> str:
     """Return the text of the query for the MAC of an address."""
     name = "neighbour solicitation" if ":" in asked else "ARP request"
     return f"{name}: who has {asked}?"

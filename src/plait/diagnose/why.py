@@ -83,22 +83,22 @@ class WhyVerdict(msgspec.Struct):
         if not self.passes and not self.is_only_down:
             return ()
         leaving, entering = None if self.there is None else self.there.leaving, self.entering
-        backs = self.back, *(each.back for each in (self.served.choices if self.served else ()))
-        answering = (each.leaving for each in backs if each is not None)
-        found = [each.condition for each in (leaving, entering, *answering) if each is not None]
+        backs = self.back, *(choice.back for choice in (self.served.choices if self.served else ()))
+        answering = (back.leaving for back in backs if back is not None)
+        demands = [part.condition for part in (leaving, entering, *answering) if part is not None]
         if leaving is not None and entering is not None:
             if leaving.router and _stays_in_switch(leaving, entering):
                 # Only a sender's own host takes answers to its IPv6 address back in.
                 is_local = ":" in leaving.source and self.source and self.source.host == leaving.host
                 return (leaving.condition,) if leaving.condition and not is_local else ()
             if leaving.network != entering.network and entering.on_link is None:
-                found.append(
+                demands.append(
                     f"routers outside join the networks {leaving.network!r} and {entering.network!r}"
                 )
-        return tuple(dict.fromkeys(filter(None, found)))
+        return tuple(dict.fromkeys(filter(None, demands)))
 
     @property
-    def way_out(self) -> str:
+    def remedy(self) -> str:
         """The command that allows it, where a rule or default denies it; else ""."""
         if self.refused_by is not None and self.there is not None and self.attempt is not None:
             outward = self.there.outward
@@ -114,7 +114,9 @@ class WhyVerdict(msgspec.Struct):
         served = self.served or (entering.served if entering else None)
         legs: list[tuple[Passage | None, Arrival | None, Attempt | None]] = [(self.there, None, self.attempt)]
         legs += [(None, entering.arrival, entering.attempt)] if entering else []
-        legs += ((each.there, each.arrival, each.attempt) for each in (served.choices if served else ()))
+        legs += (
+            (choice.there, choice.arrival, choice.attempt) for choice in (served.choices if served else ())
+        )
         for there, arrival, attempt in legs:
             if attempt and there and there.denial:
                 yield there.denial, attempt
@@ -142,39 +144,41 @@ async def why(
         addresses=(question.from_address, question.to_address),
         outside=lambda sender, name: _outside_target(sender, name, question),
     )
-    answers = [await _between(await ends.records(each.sender), each, target, question) for each in pairs]
-    shown = min(answers, key=lambda each: not each.passes)
-    return replace(shown, notes=(*shown.notes, *ends.notes([each.reason for each in answers])))
+    answers = [await _judge_pair(await ends.records(pair.sender), pair, target, question) for pair in pairs]
+    shown = min(answers, key=lambda verdict: not verdict.passes)
+    return replace(shown, notes=(*shown.notes, *ends.notes([verdict.reason for verdict in answers])))
 
 
-async def _between(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:
+async def _judge_pair(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:
     sender, resolved = pair
 
-    async def ask() -> WhyVerdict:
+    async def judge() -> WhyVerdict:
         if resolved.service is not None:
-            return await _to_service(records, sender, resolved, resolved.service, question)
+            return await _judge_service(records, sender, resolved, resolved.service, question)
         if resolved.port is not None:
-            await records.at([resolved.port])
+            await records.read_ports([resolved.port])
         for port, address in ((sender, question.from_address), (resolved.port, question.to_address)):
             if port is not None and address is not None and is_switch_port(port):
                 records.stored.assume(port, str(spelling.address(address)))
-        attempt = _attempt(records.stored, sender, resolved, question)
+        attempt = _choose_attempt(records.stored, sender, resolved, question)
         if attempt is not None:
-            await records.between(sender, attempt.source, attempt.target)
-        await records.outside()
+            await records.read_path(sender, attempt.source, attempt.target)
+        await records.read_snat_addresses()
         unready = await records.unready()
-        answer = _answer(records.stored, unready, sender, resolved, attempt)
-        return _with_refused_name(await _entering_again(records, answer), question)
+        answer = _judge_both_directions(records.stored, unready, sender, resolved, attempt)
+        return _with_refused_name(await _follow_hairpin(records, answer), question)
 
-    found = resolved.port or resolved.service
-    is_by_name = found is not None and target != found.id and not (resolved.address or question.to_address)
-    answer = await _completed(records, ask, is_by_name=is_by_name)
+    receiver = resolved.port or resolved.service
+    is_by_name = (
+        receiver is not None and target != receiver.id and not (resolved.address or question.to_address)
+    )
+    answer = await _judge_with_reports(records, judge, is_by_name=is_by_name)
     if resolved.domain and question.to_address is None and answer.denial is not None:
         rules = [rule for rule in records.stored.rules.values() if rule.group in sender.groups]
         for address in stand_ins(resolved.domain, rules):
-            within = Pair(sender, _unresolved(resolved.domain, address))
+            within = Pair(sender, _stand_in_target(resolved.domain, address))
             if (
-                other := await _between(records, within, target, replace(question, to_address=address))
+                other := await _judge_pair(records, within, target, replace(question, to_address=address))
             ).passes:
                 return other
     return answer
@@ -185,10 +189,10 @@ def _outside_target(sender: Port, name: str, question: Question) -> Target:
     if question.to_address is not None:
         return Target(address=str(spelling.address(question.to_address)), domain=name)
     source = question.from_address or next(iter(sender.ips), "")
-    return _unresolved(name, domains.SOME_PUBLIC_ADDRESS[6 if ":" in source else 4])
+    return _stand_in_target(name, domains.SOME_PUBLIC_ADDRESS[6 if ":" in source else 4])
 
 
-def _unresolved(name: str, address: str) -> Target:
+def _stand_in_target(name: str, address: str) -> Target:
     note = f"{name} is an outside name, for which {address} stands in; --to-address names a real address"
     return Target(address=address, note=note, domain=name)
 
@@ -224,7 +228,7 @@ async def why_from_outside(
     asked = Entering(*outside_ends(client, address), question.protocol, question.number)
     records = QuestionRecords(store)
 
-    async def ask() -> WhyVerdict:
+    async def judge() -> WhyVerdict:
         entering = await enter(records, asked)
         return WhyVerdict(
             records.stored,
@@ -235,38 +239,46 @@ async def why_from_outside(
             reason=entering.reason,
         )
 
-    return await _completed(records, ask)
+    return await _judge_with_reports(records, judge)
 
 
-async def _completed(
-    records: QuestionRecords, ask: Callable[[], Awaitable[WhyVerdict]], *, is_by_name: bool = False
+async def _judge_with_reports(
+    records: QuestionRecords, judge: Callable[[], Awaitable[WhyVerdict]], *, is_by_name: bool = False
 ) -> WhyVerdict:
     """Ask, and add the faults that agents report. If a port is down, ask again as if it were up."""
-    answer = await ask()
-    if refusal := await _refusal(records.store, answer):
+    answer = await judge()
+    if refusal := await _feature_refusal(records.store, answer):
         return replace(answer, reason=refusal)
     if not answer.reason:
         answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
         hosts = answer.stored.hosts.values()
-        answer.notes += tuple(note for each in FEATURE_DIAGNOSIS for note in each.caveats(hosts))
-        return _with_replaced(answer)
+        answer.notes += tuple(note for feature in FEATURE_DIAGNOSIS for note in feature.caveats(hosts))
+        return _with_endpoint_notes(answer)
     # A service passes over a backend whose host has failed: that backend is no end of the connection.
     ports = answer.stored.ports
-    failed = {each.port for each in answer.stored.backends if each.port in ports and ports[each.port].host}
+    failed = {
+        backend.port
+        for backend in answer.stored.backends
+        if backend.port in ports and ports[backend.port].host
+    }
     down = {id: reason for id, reason in (await records.unready()).items() if id not in failed}
     answer.denial = next(answer.denials(), None)
     if answer.denial or not down:
-        return _with_replaced(answer)
-    records.taken_for_up = frozenset(down)
-    judged = await ask()
+        return _with_endpoint_notes(answer)
+    records.assumed_up = frozenset(down)
+    judged = await judge()
     judged.denial = next(judged.denials(), None)
-    return _with_replaced(answer if judged.reason == answer.reason else _while_down(judged, answer, down))
+    return _with_endpoint_notes(
+        answer if judged.reason == answer.reason else _while_down(judged, answer, down)
+    )
 
 
-async def _refusal(store: Store, answer: WhyVerdict) -> str:
+async def _feature_refusal(store: Store, answer: WhyVerdict) -> str:
     """Return why a feature keeps one of the ends out of the connection; "" if none does."""
-    passages = answer.there, *(each.there for each in (answer.served.choices if answer.served else ()))
-    is_external = answer.entering is not None or any(_is_external(answer.stored, each) for each in passages)
+    passages = answer.there, *(choice.there for choice in (answer.served.choices if answer.served else ()))
+    is_external = answer.entering is not None or any(
+        _is_external(answer.stored, passage) for passage in passages
+    )
     is_external |= answer.attempt is not None and answer.attempt.domain is not None
     for port in filter(None, (answer.source, answer.target)):
         for feature in FEATURE_DIAGNOSIS:
@@ -279,8 +291,10 @@ def _is_external(stored: Stored, passage: Passage | None) -> bool:
     """Whether a passage leaves by an external network, or ends in one."""
     if passage is None:
         return False
-    ends = (stored.networks.get(id) for id, _ in passage.way.hops)
-    return passage.leaving is not None or any(each is not None and each.physical is not None for each in ends)
+    ends = (stored.networks.get(id) for id, _ in passage.path.hops)
+    return passage.leaving is not None or any(
+        network is not None and network.physical is not None for network in ends
+    )
 
 
 def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str]) -> WhyVerdict:
@@ -291,10 +305,10 @@ def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str])
         reason = there.reason or ("" if actual.there is None else actual.there.reason)
         there = replace(there, is_sender_up=is_up, reason=reason)
     reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
-    called = tuple(sorted(judged.stored.name_of("station", id) for id in down))
-    shown = ", ".join(map(repr, called[:3])) + (", ..." if len(called) > 3 else "")
+    names = tuple(sorted(judged.stored.name_of("station", id) for id in down))
+    shown = ", ".join(map(repr, names[:3])) + (", ..." if len(names) > 3 else "")
     verdict = "judged as if these ports were up" if judged.reason else "it passes once these ports are up"
-    judged.there, judged.down, judged.is_only_down = there, called, not judged.reason
+    judged.there, judged.down, judged.is_only_down = there, names, not judged.reason
     judged.reason, judged.notes = "; besides, ".join(reasons), (f"{verdict}: {shown}", *judged.notes)
     return judged
 
@@ -303,8 +317,8 @@ async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by
     """Return a fault on the path that only a host's agent sees; "" if there is none."""
     sender, entering = answer.source, answer.entering
     leaving = None if answer.there is None else answer.there.leaving
-    entered = [port for port, _ in _entered(entering)]
-    hosts = [each.host for each in (sender, *entered, leaving, entering) if each is not None and each.host]
+    entered = [port for port, _ in _ingress_ports(entering)]
+    hosts = [part.host for part in (sender, *entered, leaving, entering) if part is not None and part.host]
     reports = Reports(await records.healths(hosts))
     faults = [reports.of_container(port, NO_DEFAULT_ROUTE) for port in entered]
     if sender is not None and is_by_name and (answer.target is None or answer.target.host != sender.host):
@@ -319,17 +333,17 @@ async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by
     return next(filter(None, faults), "")
 
 
-async def _to_service(
+async def _judge_service(
     records: QuestionRecords, sender: Port, resolved: Target, service: Service, question: Question
 ) -> WhyVerdict:
     wanted = question.to_address if not resolved.address else resolved.address
     question = replace(question, to_address=wanted)
-    attempt = _attempt(records.stored, sender, resolved, question)
-    await records.service(service.id)
+    attempt = _choose_attempt(records.stored, sender, resolved, question)
+    await records.read_service(service.id)
     if attempt is not None:
         for address in backend_addresses(records.stored, service, attempt.target):
-            await records.between(sender, attempt.source, address)
-    await records.outside()
+            await records.read_path(sender, attempt.source, address)
+    await records.read_snat_addresses()
     answer = WhyVerdict(
         records.stored, sender, attempt=attempt, notes=(resolved.note,) if resolved.note else ()
     )
@@ -345,14 +359,14 @@ async def _to_service(
     return answer
 
 
-async def _entering_again(records: QuestionRecords, answer: WhyVerdict) -> WhyVerdict:
+async def _follow_hairpin(records: QuestionRecords, answer: WhyVerdict) -> WhyVerdict:
     """Follow a connection that left for an outside address of ours as it comes in again."""
     there, attempt, receiver = answer.there, answer.attempt, answer.target
     leaving = None if there is None else there.leaving
     if there is None or leaving is None or attempt is None or answer.reason:
         return answer
     is_ours = await records.is_ours_outside(attempt.target)
-    is_of_host = any(attempt.target in each.addresses for each in answer.stored.hosts.values())
+    is_of_host = any(attempt.target in host.addresses for host in answer.stored.hosts.values())
     entering = None
     if leaving.source and (is_ours or is_of_host or receiver is not None):
         asked = Entering(leaving.source, attempt.target, attempt.protocol, attempt.number)
@@ -394,7 +408,7 @@ def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
     return any(rule.group in groups and rule.remote_group in sender.groups for rule in stored.rules.values())
 
 
-def _with_replaced(answer: WhyVerdict) -> WhyVerdict:
+def _with_endpoint_notes(answer: WhyVerdict) -> WhyVerdict:
     """Add a note if the connection is forwarded to an address that the endpoint does not have.
 
     Add one, too, for each end that has a path which Plait does not judge.
@@ -403,63 +417,65 @@ def _with_replaced(answer: WhyVerdict) -> WhyVerdict:
     subnets = {id: subnet.name for id, subnet in stored.subnets.items()}
     notes = [
         missing_address(port, address, stored.replaced_at(port)[address], subnets)
-        for port, address in _reached(answer)
+        for port, address in _reached_ports(answer)
         if address in stored.replaced_at(port)
     ]
     notes += (
-        unfiltered_note(each) for each in (answer.source, answer.target) if each and each.foreign_networks
+        unfiltered_note(port) for port in (answer.source, answer.target) if port and port.foreign_networks
     )
     return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
 
 
-def _reached(answer: WhyVerdict) -> Iterator[tuple[Port, str]]:
+def _reached_ports(answer: WhyVerdict) -> Iterator[tuple[Port, str]]:
     """Yield the ports where it may end, with the address that it arrives at."""
     if answer.there is not None and answer.attempt is not None:
-        yield from ((each.port, answer.attempt.target) for each in answer.there.arrivals)
-    yield from _entered(answer.entering)
-    yield from _backends(answer.served)
+        yield from ((arrival.port, answer.attempt.target) for arrival in answer.there.arrivals)
+    yield from _ingress_ports(answer.entering)
+    yield from _backend_ports(answer.served)
 
 
-def _entered(entering: Entering | None) -> Iterator[tuple[Port, str]]:
+def _ingress_ports(entering: Entering | None) -> Iterator[tuple[Port, str]]:
     if entering is None:
         return
     if entering.port is not None and entering.attempt is not None:
         yield entering.port, entering.attempt.target
-    yield from _backends(entering.served)
+    yield from _backend_ports(entering.served)
 
 
-def _backends(served: Served | None) -> Iterator[tuple[Port, str]]:
-    for each in () if served is None else served.choices:
-        if each.state.port is not None and each.attempt is not None:
-            yield each.state.port, each.attempt.target
+def _backend_ports(served: Served | None) -> Iterator[tuple[Port, str]]:
+    for choice in () if served is None else served.choices:
+        if choice.state.port is not None and choice.attempt is not None:
+            yield choice.state.port, choice.attempt.target
 
 
-def _attempt(stored: Stored, sender: Port, resolved: Target, question: Question) -> Attempt | None:
+def _choose_attempt(stored: Stored, sender: Port, resolved: Target, question: Question) -> Attempt | None:
     """Return the connection to try; None if the ends have no addresses of one IP version."""
-    own = _chosen(sender, stored.ips_of(sender), question.from_address)
-    theirs = [resolved.address]
+    sources = _port_addresses(sender, stored.ips_of(sender), question.from_address)
+    targets = [resolved.address]
     if resolved.port is not None:
-        theirs = _chosen(resolved.port, stored.ips_of(resolved.port), question.to_address)
+        targets = _port_addresses(resolved.port, stored.ips_of(resolved.port), question.to_address)
     elif resolved.service is not None:
-        theirs = _of_service(resolved.service, question.to_address)
-    pairs = [(one, other) for one in own for other in theirs if (":" in one) == (":" in other)]
+        targets = _service_addresses(resolved.service, question.to_address)
+    pairs = [(one, other) for one in sources for other in targets if (":" in one) == (":" in other)]
     if not pairs:
         return None
     return replace(first_packet(*pairs[0], question.protocol, question.number), domain=resolved.domain)
 
 
-def _of_service(service: Service, wanted: str | None) -> list[str]:
+def _service_addresses(service: Service, wanted: str | None) -> list[str]:
     """The addresses of a service that come into question. Raises NoAddress, Invalid."""
     if wanted is None:
         return list(service.ips)
     address = str(spelling.address(wanted))
     if address not in service.ips:
-        has = ", ".join(service.ips)
-        raise NoAddress(f"service {service.name!r} does not have {address}", f"choose one that it has: {has}")
+        listed = ", ".join(service.ips)
+        raise NoAddress(
+            f"service {service.name!r} does not have {address}", f"choose one that it has: {listed}"
+        )
     return [address]
 
 
-def _chosen(port: Port, addresses: Sequence[str], wanted: str | None) -> list[str]:
+def _port_addresses(port: Port, addresses: Sequence[str], wanted: str | None) -> list[str]:
     """The addresses of an end that come into question. Raises NoAddress, Invalid."""
     if wanted is None:
         return list(addresses)
@@ -468,12 +484,12 @@ def _chosen(port: Port, addresses: Sequence[str], wanted: str | None) -> list[st
         address in checks.prefix(pair.prefix) for pair in port.address_pairs
     )
     if not is_allowed:
-        has = ", ".join(addresses) or "none"
-        raise NoAddress(f"port {port.name!r} does not have {address}", f"choose one that it has: {has}")
+        listed = ", ".join(addresses) or "none"
+        raise NoAddress(f"port {port.name!r} does not have {address}", f"choose one that it has: {listed}")
     return [str(address)]
 
 
-def _answer(
+def _judge_both_directions(
     stored: Stored, unready: dict[str, str], sender: Port, resolved: Target, attempt: Attempt | None
 ) -> WhyVerdict:
     """Weigh both directions."""
@@ -484,44 +500,46 @@ def _answer(
     else:
         check = ConnectionCheck(stored, unready)
         there = check.request(sender, attempt)
-        if (closed := _closed(stored, sender, receiver)) and not there.way.hops:
-            there, is_final = replace(there, way=PacketPath(reason=closed), reason=closed), True
+        if (closed := _explain_internal(stored, sender, receiver)) and not there.path.hops:
+            there, is_final = replace(there, path=PacketPath(reason=closed), reason=closed), True
         notes += [there.hop.note] if there.hop.note else []
         notes += [there.leaving.note] if there.leaving is not None and there.leaving.note else []
-        if len(there.way.hops) > 1:
+        if len(there.path.hops) > 1:
             notes.append("one of several next hops, chosen by a hash: the answer is the same for all of them")
-        reason = there.why_not or _elsewhere(there, receiver)
-        answerers = [each.port for each in there.arrivals if attempt.target in stored.ips_of(each.port)]
+        reason = there.failure or _explain_other_receiver(there, receiver)
+        answerers = [
+            arrival.port for arrival in there.arrivals if attempt.target in stored.ips_of(arrival.port)
+        ]
         for feature in FEATURE_DIAGNOSIS if answerers else ():
             detour = feature.detour(stored, unready, (sender, answerers[0]), attempt)
             notes += () if reason else detour.notes
             reason = reason or detour.reason
         if not reason and answerers:
             back = check.answer(answerers[0], attempt)
-            reason = f"its answer does not come back: {back.why_not}" if not back.passes else ""
-        elif not reason and not there.way.is_answered and there.leaving is None:
+            reason = f"its answer does not come back: {back.failure}" if not back.passes else ""
+        elif not reason and not there.path.is_answered and there.leaving is None:
             notes.append("it is forwarded from there; its answer is not known")
     return WhyVerdict(
         stored, sender, receiver, attempt, there, back, reason=reason, notes=tuple(notes), is_final=is_final
     )
 
 
-def _closed(stored: Stored, sender: Port, receiver: Port | None) -> str:
+def _explain_internal(stored: Stored, sender: Port, receiver: Port | None) -> str:
     """Why no router can join the networks of two ports; "" if one can."""
     if receiver is None or receiver.network == sender.network:
         return ""
     ends = (stored.networks.get(port.network) for port in (sender, receiver))
-    internal = next((each for each in ends if each is not None and each.is_internal), None)
+    internal = next((network for network in ends if network is not None and network.is_internal), None)
     return "" if internal is None else ": ".join(no_router_on(internal))
 
 
-def _elsewhere(there: Passage, receiver: Port | None) -> str:
+def _explain_other_receiver(there: Passage, receiver: Port | None) -> str:
     if (
         receiver is None
         or there.leaving is not None
         or there.hop.is_port
-        or any(each.port.id == receiver.id for each in there.arrivals)
+        or any(arrival.port.id == receiver.id for arrival in there.arrivals)
     ):
         return ""
-    others = ", ".join(repr(each.port.name) for each in there.arrivals) or "the router itself"
+    others = ", ".join(repr(arrival.port.name) for arrival in there.arrivals) or "the router itself"
     return f"it reaches {others} instead of {receiver.name!r}"

@@ -41,7 +41,7 @@ def alive(plait: Cli, name: str, *abilities: str) -> None:
 
 
 def test_each_host_without_a_result_is_named_and_nothing_is_left(plait: Cli, monkeypatch) -> None:
-    monkeypatch.setattr(conduct, "PATIENCE_S", 0)
+    monkeypatch.setattr(conduct, "STAGE_TIMEOUT_S", 0)
     bare = AgentlessHost(name="bare", certificate="ab" * 32, underlay_address="192.0.2.9")
     plait.put(*(Put(keys.inventory(name), encode(Host(name=name))) for name in ("dead", "bare")))
     plait.put(Put(keys.agentless("bare"), encode(bare)))

@@ -105,7 +105,7 @@ def test_an_address_is_reached_by_everything_that_is_sent(world, how: tuple[str,
     assert (answer["to"], answer["address"]) == ("c", address)
 
 
-def test_ports_stand_in_flows_by_their_names(world) -> None:
+def test_flows_show_ports_by_their_names(world) -> None:
     near, far = trace(world, "a", "c", code=0)["packets"][1]["hosts"]
     assert near["steps"][0]["match"].startswith("in_port=a,")
     assert "set_field:vxlan->reg3" in near["steps"][7]["actions"]
@@ -113,7 +113,7 @@ def test_ports_stand_in_flows_by_their_names(world) -> None:
     assert "set_field:c->reg1" in far["steps"][1]["actions"]
 
 
-def test_only_the_question_for_the_mac_can_be_asked(world) -> None:
+def test_a_neighbour_request_can_be_traced_alone(world) -> None:
     answer = trace(world, "a", "c", "--arp", code=0)
     assert [packet["packet"] for packet in answer["packets"]] == [
         f"ARP request: who has {answer['address']}?"
@@ -156,7 +156,7 @@ def test_an_address_outside_of_the_subnet_is_remarked_on(world) -> None:
     assert "10.1.0.9 lies outside 10.0.0.0/24" in trace(world, "a", "g", code=0)["notes"][0]
 
 
-def test_multicast_reaches_those_who_want_it(world) -> None:
+def test_multicast_reaches_its_subscribers(world) -> None:
     assert trace(world, "a", GROUP, "--udp", "5000", code=4)["reason"].startswith("dropped in L2 on h1")
     for name in "bc":
         say_up(world, name, GROUP)
@@ -344,7 +344,7 @@ def test_the_agents_flows_are_shown_with_counters_and_whether_the_switch_has_the
         )
 
 
-def test_a_switch_that_goes_another_way_disagrees(world, tmp_path: Path) -> None:
+def test_a_switch_that_takes_another_path_disagrees(world, tmp_path: Path) -> None:
     socket = tmp_path / "agent.sock"
     asked: list[dict[str, Any]] = []
 
@@ -364,7 +364,7 @@ def test_without_an_agent_here_the_switch_is_not_asked(world) -> None:
     assert run(["trace", "--help"]) == 0
 
 
-def test_endpoints_that_hosts_tell_each_other_of_without_the_store_are_found_by_their_status(world) -> None:
+def test_endpoints_announced_without_the_store_are_found_by_their_status(world) -> None:
     before = trace(world, "a", "c", code=0)
     reach = [key for key in world.stored() if key.startswith(keys.REACH)]
     assert len(reach) == 5

@@ -27,7 +27,7 @@ def texts(answer: dict[str, Any], packet: int) -> list[str]:
     return [each["text"] for each in answer["packets"][packet]["decisions"]]
 
 
-def test_a_service_leads_to_a_backend_and_its_answer_comes_as_the_service_s(world) -> None:
+def test_a_service_reaches_a_backend_and_its_answer_comes_as_the_service_s(world) -> None:
     answer, text = arrives(world, "a", "shop", "--tcp", "80")
     assert (answer["service"], answer["address"], answer["answered"]) == ("shop", "10.0.0.4", True)
     assert answer["notes"] == ["sent to backend 'b' (10.0.0.3): a hash decides which one it is"]
@@ -47,7 +47,7 @@ def test_a_service_is_reached_from_a_backend_and_across_a_router(world, sender, 
     assert (answer["delivered"], answer["answered"]) == (True, True)
 
 
-def test_nothing_new_is_led_to_a_dead_or_draining_backend(world) -> None:
+def test_a_dead_or_draining_backend_gets_no_new_connection(world) -> None:
     say(world, "b", is_alive=False)
     world.ok("backend", "drain", "shop", "d")
     answer, _ = arrives(world, "a", "shop", "--tcp", "80")
@@ -100,7 +100,7 @@ def test_trace_shows_the_translation_of_an_outgoing_packet_and_its_reply(world) 
     assert "  delivered to a on h1" in text
 
 
-def test_trace_keeps_the_source_of_a_floating_address_or_routed_ipv6(world) -> None:
+def test_trace_keeps_the_source_of_a_floating_ip_or_routed_ipv6(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "b"
     )
@@ -122,7 +122,7 @@ def test_trace_explains_why_a_packet_can_not_leave(world) -> None:
 # -- in
 
 
-def test_a_floating_address_leads_in_and_the_answer_out(world) -> None:
+def test_a_floating_ip_translates_a_packet_and_its_answer(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "b"
     )
@@ -137,7 +137,7 @@ def test_a_floating_address_leads_in_and_the_answer_out(world) -> None:
 
 
 @pytest.mark.parametrize(("address", "host"), [("203.0.113.101", "h1"), ("203.0.113.102", "h2")])
-def test_a_published_port_leads_in_by_any_host_and_out_by_the_same(world, address, host) -> None:
+def test_a_published_port_answers_by_the_host_that_received_the_packet(world, address, host) -> None:
     world.ok("publish", "b", "8443:443", "--network", "wan")
     answer, _ = arrives(world, "--from-outside", CLIENT, address, "--tcp", "8443")
     assert answer["notes"] == [f"its answer leaves by host {host!r}"]
@@ -152,7 +152,7 @@ def test_a_published_port_of_the_sender_s_own_host_is_followed_and_back(world, p
     assert texts(answer, -1)[-1].endswith("becomes 203.0.113.102:8080 to 10.0.0.3:49152")
 
 
-def test_a_published_service_leads_in_to_a_backend(world) -> None:
+def test_a_published_service_reaches_a_backend(world) -> None:
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
     world.ok("backend", "remove", "shop", "d")
     for address in ("203.0.113.101", "203.0.113.102"):
@@ -191,13 +191,13 @@ def test_trace_explains_why_a_packet_can_not_come_in(world) -> None:
         (("--from-outside", CLIENT, "2001:db8::1"), 1, "have different IP versions"),
     ],
 )
-def test_a_trace_that_cannot_be_is_refused_in_one_line(world, args, code, says) -> None:
+def test_an_impossible_trace_is_refused_in_one_line(world, args, code, says) -> None:
     result = world("trace", *args)
     assert (result.code, result.out, result.err.count("\n")) == (code, "", 1)
     assert says in result.err
 
 
-def test_a_floating_address_for_a_shared_one_leads_to_the_port_that_has_it(world) -> None:
+def test_a_floating_ip_of_a_shared_address_reaches_its_holder(world) -> None:
     shared = "10.0.0.200"
     for name in ("a", "b"):
         world.ok("port", "set", name, "--address-pair", shared)

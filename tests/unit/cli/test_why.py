@@ -76,7 +76,7 @@ def trace(plait, *args: str, code: int) -> Any:
     return answer.json
 
 
-def test_titles_stand_beside_names_and_for_them(world) -> None:
+def test_titles_are_shown_and_accepted_in_place_of_names(world) -> None:
     world.ok("port", "set", "a", "--title", "Web server")
     world.ok("group", "set", "servers", "--title", "Only clients")
     world.ok("network", "set", "data", "--title", "Data")
@@ -92,7 +92,7 @@ def test_titles_stand_beside_names_and_for_them(world) -> None:
     assert any("d (10.0.1.2) in network 'data' \"Data\", on host h2" in line for line in lines), lines
 
 
-def test_what_is_disabled_is_the_reason_with_the_way_out(world) -> None:
+def test_a_disabled_object_is_named_with_the_remedy(world) -> None:
     for host, vtep in VTEPS.items():
         living = LiveHost(name=host, vtep=vtep, abilities=(DISABLES,))
         world.put(Put(keys.host(host), encode(living)))
@@ -163,7 +163,7 @@ def test_pair_policies_decide_like_other_rules(world) -> None:
     ask(world, "a", "b", passes=True)
 
 
-def test_a_peering_that_one_side_wants_is_named_with_the_way_out(world) -> None:
+def test_a_one_sided_peering_is_named_with_the_remedy(world) -> None:
     reason = ask(world, "a", "o", passes=False)["reason"]
     assert reason.startswith("router 'r' has no route to 10.0.2.")
     assert "wants to be joined" not in reason
@@ -176,7 +176,7 @@ def test_a_peering_that_one_side_wants_is_named_with_the_way_out(world) -> None:
     assert ask(world, "a", "o", passes=True)["back"]["router"] == "far"
 
 
-def test_why_names_a_missing_way_back(world) -> None:
+def test_why_names_a_missing_return_route(world) -> None:
     world.ok("router", "peer", "add", "r", "far")
     world.ok("router", "peer", "add", "far", "r")
     world.ok("router", "interface", "remove", "far", "other4")
@@ -251,7 +251,7 @@ def test_people_read_the_verdict_first(world) -> None:
         ("disconnect clients servers", ("--tcp", "443")),
     ],
 )
-def test_the_way_out_of_a_denial_is_a_command_that_lets_the_packet_pass(world, denying: str, kind) -> None:
+def test_the_remedy_of_a_denial_is_a_command_that_lets_the_packet_pass(world, denying: str, kind) -> None:
     if denying:
         world.ok(*denying.split())
     traced = world("trace", "a", "d", *kind)
@@ -382,7 +382,7 @@ def records_of(like: Port, id: str, mac: str) -> dict[str, bytes]:
     return kinds.records_of(msgspec.structs.replace(like, id=id, name=id, mac=mac, addresses=(), device=None))
 
 
-def test_a_way_out_of_an_internal_network_is_one_that_works(world) -> None:
+def test_the_remedy_for_an_internal_network_works(world) -> None:
     world.ok("network", "create", "back", "--internal", "--subnet", "10.9.0.0/24")
     world.ok("port", "create", "z", "--network", "back", "--host", "h1")
     say_up(world, "z")

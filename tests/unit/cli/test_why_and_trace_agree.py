@@ -87,7 +87,7 @@ def chosen(answer) -> list[bool]:
 
 
 @pytest.mark.parametrize("seed", range(sized(8)))
-def test_both_say_the_same(world, seed) -> None:
+def test_why_and_trace_give_the_same_verdict(world, seed) -> None:
     rng = random.Random(seed)
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--address", FLOATING)
     assert id_of(world, "service", "shop")
@@ -109,7 +109,7 @@ def test_both_say_the_same(world, seed) -> None:
 
 
 @pytest.mark.parametrize("backend", ADDRESSES)
-def test_both_follow_a_backend_by_address(world, backend) -> None:
+def test_why_and_trace_follow_a_backend_by_address(world, backend) -> None:
     by_address(world, backend)
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
     for ends, number, passes in (

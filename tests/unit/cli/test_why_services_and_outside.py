@@ -139,7 +139,7 @@ def backends(answer: dict[str, Any]) -> dict[str, dict[str, Any]]:
 # -- services
 
 
-def test_every_backend_is_weighed(world) -> None:
+def test_every_backend_is_judged(world) -> None:
     answer, text = passes(world, "a", "shop", "--port", "80")
     assert (answer["to_address"], answer["service"]["port"]["target"]) == ("10.0.0.4", 8080)
     assert {name: each["address"] for name, each in backends(answer).items()} == {
@@ -296,7 +296,7 @@ def test_why_shows_the_host_address_of_an_outgoing_connection(world) -> None:
     )
 
 
-def test_why_shows_the_floating_address_of_an_outgoing_connection(world) -> None:
+def test_why_shows_the_floating_ip_of_an_outgoing_connection(world) -> None:
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--port", "a")
     address = world.ok("floating", "show", "f", "-o", "json").json["address"]
     answer, _ = passes(world, "a", CLIENT)
@@ -327,7 +327,7 @@ def test_why_takes_the_first_living_gateway_host(world) -> None:
     assert "is not alive" in answer["reason"]
 
 
-def test_which_gateway_host_is_used_says_the_senders_own_host(world) -> None:
+def test_the_senders_host_reports_which_gateway_host_it_uses(world) -> None:
     """If its agent answers; otherwise a note says that the store does not know."""
     world.ok("host", "create", "h3")
     world.put(Put(keys.host("h3"), encode(LiveHost(name="h3", vtep="172.16.0.3"))))
@@ -358,7 +358,7 @@ def test_which_gateway_host_is_used_says_the_senders_own_host(world) -> None:
             assert "only host 'h1' knows" in note
 
 
-def test_rules_hold_what_would_leave(world) -> None:
+def test_egress_rules_apply_to_connections_to_the_outside(world) -> None:
     world.ok("rule", "add", "clients", "--egress", "--deny", "--cidr", "198.51.100.0/24", "--name", "no-out")
     answer, _ = fails(world, "a", CLIENT)
     assert "rule 'no-out'" in answer["reason"]
@@ -397,7 +397,7 @@ def test_why_follows_a_connection_to_an_outside_address_that_leads_inside(world)
     assert "'plait floating assign f PORT'" in answer["reason"]
 
 
-def test_a_member_that_comes_in_from_outside_is_none(world) -> None:
+def test_a_sender_loses_its_security_groups_when_it_enters_from_outside(world) -> None:
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--v6", "--port", "d")
     address = world.ok("floating", "show", "f", "-o", "json").json["address"]
     passes(world, "a", "d", "--port", "80")
@@ -412,7 +412,7 @@ def test_a_member_that_comes_in_from_outside_is_none(world) -> None:
 # -- in
 
 
-def test_a_floating_address_leads_to_its_port(world) -> None:
+def test_a_floating_ip_reaches_its_port(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "b"
     )
@@ -430,7 +430,7 @@ def test_a_floating_address_leads_to_its_port(world) -> None:
     passes(world, "--from-outside", CLIENT, "203.0.113.20")
 
 
-def test_rules_hold_what_comes_in_and_nobody_outside_is_a_member(world) -> None:
+def test_ingress_rules_apply_to_outside_clients_which_are_in_no_group(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "d"
     )
@@ -443,7 +443,7 @@ def test_rules_hold_what_comes_in_and_nobody_outside_is_a_member(world) -> None:
     assert answer["from_outside"]["in"]["allowed"]
 
 
-def test_a_published_port_leads_to_a_port_from_every_host(world) -> None:
+def test_a_published_port_reaches_a_port_from_every_host(world) -> None:
     world.ok("publish", "b", "8443:443", "--network", "wan", "--name", "p")
     for address, host in (("203.0.113.101", "h1"), ("203.0.113.102", "h2")):
         answer, text = passes(world, "--from-outside", CLIENT, f"{address}:8443")
@@ -461,7 +461,7 @@ def test_a_published_port_at_one_host_is_at_no_other(world) -> None:
     fails(world, "--from-outside", CLIENT, "203.0.113.101:8443")
 
 
-def test_a_published_service_leads_to_its_backends(world) -> None:
+def test_a_published_service_reaches_its_backends(world) -> None:
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan", "--name", "p")
     answer, text = fails(world, "--from-outside", CLIENT, "203.0.113.101:8080")
     assert "1 of 3 backends fail, like backend 'd'" in answer["reason"]
@@ -547,7 +547,7 @@ def test_a_local_service_has_only_the_backends_of_the_senders_host(world) -> Non
     assert [name for name, each in backends(answer).items() if each["chosen"]] == [VTEPS["h1"]]
 
 
-def test_a_published_service_whose_backends_have_no_way_back_is_not_reached(world) -> None:
+def test_a_published_service_whose_backends_have_no_return_route_is_not_reached(world) -> None:
     world.ok("backend", "drain", "shop", "d")
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
     passes(world, "--from-outside", CLIENT, "203.0.113.101:8080")

@@ -77,8 +77,8 @@ def read(path: Path, name: str, kind: type[T]) -> T | None:
         return StoreError(f"{path} {reason}", "name a whole file that 'plait bundle' wrote")
 
     try:
-        found = path.stat()
-        if not stat.S_ISREG(found.st_mode) or found.st_size > MAX_BYTES:
+        status = path.stat()
+        if not stat.S_ISREG(status.st_mode) or status.st_size > MAX_BYTES:
             raise refusal(f"is no file of at most {MAX_BYTES >> 20} MiB")
         with zipfile.ZipFile(path) as archive:
             if name not in archive.namelist():
@@ -118,7 +118,7 @@ class Recording:
         """Return the store as it was; it takes no writes."""
         stored = read(self.path, STORE, StoreCopy)
         if stored is None:
-            raise StoreError(self._lack(STORE))
+            raise StoreError(self._explain_missing(STORE))
         return _RecordedStore(stored)
 
     def answer(self, call: str) -> dict[str, Any] | None:
@@ -127,9 +127,9 @@ class Recording:
 
     def lack_of_answer(self, call: str) -> str:
         """Return why the bundle has no answer to a call."""
-        return self._lack(of_agent(call))
+        return self._explain_missing(of_agent(call))
 
-    def _lack(self, member: str) -> str:
+    def _explain_missing(self, member: str) -> str:
         reason = self.header.missing.get(member)
         return f"the bundle has no {member}" + (f" (when it was created: {reason[:500]})" if reason else "")
 
@@ -146,11 +146,11 @@ class _RecordedStore(MemoryStore):
         return self._problems
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> NoReturn:
-        _refuse()
+        _refuse_change()
 
     async def grant(self, ttl_s: float) -> NoReturn:
-        _refuse()
+        _refuse_change()
 
 
-def _refuse() -> NoReturn:
+def _refuse_change() -> NoReturn:
     raise StoreError("a bundle can't be changed, and has no hosts to ask", "run this in its cluster")

@@ -54,9 +54,9 @@ class Redactor:
             case str():
                 return self.text(value)
             case list() | tuple():
-                return [self.document(each) for each in value]
+                return [self.document(item) for item in value]
             case dict():
-                return {name: self.document(each) for name, each in value.items()}
+                return {name: self.document(item) for name, item in value.items()}
         return value
 
     def records(self, stored: Mapping[str, bytes]) -> tuple[dict[str, str], Counter[str]]:
@@ -82,7 +82,7 @@ class Redactor:
             return None
         if not isinstance(fields, dict):
             return None
-        redacted = {name: _EMPTIED.get(name, each) for name, each in fields.items()}
+        redacted = {name: _EMPTIED.get(name, value) for name, value in fields.items()}
         if key.startswith((*_WITH_ERRORS, keys.STORE_IDENTITY)):
             redacted = self.document(redacted)
         return text if redacted == fields else json.dumps(redacted, separators=(",", ":"))

@@ -57,7 +57,7 @@ from plait.store.api import (
 )
 from plait.store.lease import LeaseKeeper
 
-PATIENCE_S = 60.0
+STAGE_TIMEOUT_S = 60.0
 """The time that a host has for a stage."""
 _CLAIMS_S = 5.0
 """The time that a host has to claim its addresses outside."""
@@ -73,10 +73,10 @@ class ExternalAccess(NamedTuple):
     uplinked: frozenset[str]
     versions: frozenset[int]
 
-    async def lacking_exits(self, store: Store, hosts: Sequence[str]) -> list[str]:
+    async def hosts_without_snat_address(self, store: Store, hosts: Sequence[str]) -> list[str]:
         """Return those of `hosts` that will claim an address on this network."""
-        exits = await exits_of(store, self.gateway.network)
-        complete = {each.host for each, _ in exits if all(map(each.address, self.versions))}
+        snat_records = await exits_of(store, self.gateway.network)
+        complete = {snat.host for snat, _ in snat_records if all(map(snat.address, self.versions))}
         return [host for host in hosts if host in self.uplinked and host not in complete]
 
 
@@ -87,23 +87,26 @@ async def choose_external(
     gateways = await _gateways_in_use(intent.store)
     networks = await listing.networks(intent.store, None)
     refs = (
-        [f"{each.project}/{each.id}" for each in networks if each.id in gateways]
+        [f"{network.project}/{network.id}" for network in networks if network.id in gateways]
         if named is None
         else [named]
     )
-    ways = [await _way(intent, each, gateways) for each in refs]
-    if not ways:
+    accesses = [await _read_external_access(intent, ref, gateways) for ref in refs]
+    if not accesses:
         return None, ["egress and ingress are skipped: no router has an external gateway"]
     chosen, notes = None, []
-    for way in sorted(ways, key=lambda each: each.name):
-        lacking, option = await way.lacking_exits(intent.store, hosts), f"--external {way.name}"
+    for access in sorted(accesses, key=lambda access: access.name):
+        lacking, option = (
+            await access.hosts_without_snat_address(intent.store, hosts),
+            f"--external {access.name}",
+        )
         if lacking and named is None:
             claim = f"{some('host', lacking)} would claim addresses there, and keep them"
-            notes.append(f"egress and ingress by {way.name} are skipped: {claim}; {option} allows that")
+            notes.append(f"egress and ingress by {access.name} are skipped: {claim}; {option} allows that")
         elif chosen is not None:
-            notes.append(f"routers also have a gateway on {way.name}: test it with {option}")
+            notes.append(f"routers also have a gateway on {access.name}: test it with {option}")
         else:
-            chosen = way
+            chosen = access
     return chosen, notes
 
 
@@ -111,24 +114,29 @@ async def _gateways_in_use(store: Store) -> dict[str, RouterGateway]:
     """Return a router's gateway for each external network (id); prefer one that translates on every host."""
     routers = await listing.things(store, Router, keys.ROUTERS, None)
     uplink = await find_host_uplink(store)  # It has no addresses from which a test could be a client outside.
-    every = (each.gateway for each in routers if each.gateway is not None)
-    gateways = [each for each in every if uplink is None or each.network != uplink.id]
-    return {each.network: each for each in sorted(gateways, key=lambda each: (each.snat, not each.hosts))}
+    every = (router.gateway for router in routers if router.gateway is not None)
+    gateways = [gateway for gateway in every if uplink is None or gateway.network != uplink.id]
+    return {
+        gateway.network: gateway
+        for gateway in sorted(gateways, key=lambda gateway: (gateway.snat, not gateway.hosts))
+    }
 
 
-async def _way(intent: Intent, ref: str, gateways: dict[str, RouterGateway]) -> ExternalAccess:
+async def _read_external_access(
+    intent: Intent, ref: str, gateways: dict[str, RouterGateway]
+) -> ExternalAccess:
     external = await load_external(intent.store, intent.project, ref)
     network = external.network
     refuse_host_uplink(network, "a test's floating IPs", "name an uplink with a pool, or none")
     gateway = gateways.get(network.id) or RouterGateway(network=network.id)
     physicals = set(map(physical_of, network.segments))
-    living = (each.live for each in await host_states(intent.store) if each.live is not None)
+    living = (state.live for state in await host_states(intent.store) if state.live is not None)
     translated = () if gateway.hosts else (4, 6) if gateway.snat else (6,)
     return ExternalAccess(
         f"{network.project}/{network.name}",
         gateway,
-        frozenset(each.name for each in living if physicals.intersection(each.uplinks)),
-        frozenset(each.version for each in external.subnets if each.version in translated),
+        frozenset(host.name for host in living if physicals.intersection(host.uplinks)),
+        frozenset(subnet.version for subnet in external.subnets if subnet.version in translated),
     )
 
 
@@ -160,25 +168,27 @@ class ConnectivityRun:
 async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], None]) -> ConnectivityRun:
     """Run a test, and remove it. Raises IntentError, StoreError."""
     store = intent.store
-    done = await _survey(store, scope)
-    way = None
+    outcome = await _plan_run(store, scope)
+    access = None
     if scope.is_inside_only:
-        done.notes.append("egress and ingress are skipped: --inside-only")
+        outcome.notes.append("egress and ingress are skipped: --inside-only")
     else:
-        way, notes = await choose_external(intent, scope.external, list(done.hosts))
-        done.notes += notes
-    if not done.hosts:
-        return done
-    if len(done.hosts) > MAX_HOSTS:
-        raise IntentError(f"{len(done.hosts)} hosts are too many for one test", f"name {MAX_HOSTS} by --host")
+        access, notes = await choose_external(intent, scope.external, list(outcome.hosts))
+        outcome.notes += notes
+    if not outcome.hosts:
+        return outcome
+    if len(outcome.hosts) > MAX_HOSTS:
+        raise IntentError(
+            f"{len(outcome.hosts)} hosts are too many for one test", f"name {MAX_HOSTS} by --host"
+        )
     lease = LeaseKeeper(store, LEASE_S)
     await lease.grant()
     try:
-        held = await _FencedStore.claim(
-            store, Request(id=secrets.token_hex(6), hosts=tuple(done.hosts)), lease
+        fenced = await _FencedStore.claim(
+            store, Request(id=secrets.token_hex(6), hosts=tuple(outcome.hosts)), lease
         )
-        test = _Test(held, intent.on(held).within(project_of(held.request.id)), done)
-        await test.run(way, on_activity)
+        test = _Test(fenced, intent.on(fenced).within(project_of(fenced.request.id)), outcome)
+        await test.run(access, on_activity)
     except LeaseLost:
         problem = f"the hosts have ended the test, because this command stalled for {LEASE_S:g} s"
         raise IntentError(problem, "run it again") from None
@@ -188,27 +198,29 @@ async def conduct(intent: Intent, scope: Scope, on_activity: Callable[[str], Non
             await store.revoke(lease.id)
             await connectivity.remove_leftovers(store)
         except (StoreError, IntentError) as error:
-            done.notes.append(f"the test is not removed yet, agents keep trying: {error}")
-    return done
+            outcome.notes.append(f"the test is not removed yet, agents keep trying: {error}")
+    return outcome
 
 
-async def _survey(store: Store, scope: Scope) -> ConnectivityRun:
+async def _plan_run(store: Store, scope: Scope) -> ConnectivityRun:
     states = [(await read_host(store, name))[0] for name in sorted(set(scope.hosts))] or await host_states(
         store
     )
     networks = await listing.networks(store, None)
-    in_use = Counter(each.transport_choice for each in networks if each.physical is None)
-    transport = scope.transport or max(TransportChoice, key=lambda each: in_use[each])
-    absent = {each.host.name: excuse for each in states if (excuse := _excuse(each))}
-    hosts = {each.host.name: each.live for each in states if each.live and each.host.name not in absent}
-    done = ConnectivityRun(transport, hosts, absent)
+    in_use = Counter(network.transport_choice for network in networks if network.physical is None)
+    transport = scope.transport or max(TransportChoice, key=lambda choice: in_use[choice])
+    absent = {state.host.name: reason for state in states if (reason := _reason_for_absence(state))}
+    hosts = {state.host.name: state.live for state in states if state.live and state.host.name not in absent}
+    outcome = ConnectivityRun(transport, hosts, absent)
     if scope.transport is None:
         others = sorted(in_use.keys() - {transport})
-        done.notes += (f"transport {each} is in use, too: test it with --transport {each}" for each in others)
-    return done
+        outcome.notes += (
+            f"transport {other} is in use, too: test it with --transport {other}" for other in others
+        )
+    return outcome
 
 
-def _excuse(host: HostState) -> str:
+def _reason_for_absence(host: HostState) -> str:
     """Return why a host can't take part; "" if it can."""
     if host.agentless is not None:
         return "it has no agent"
@@ -232,19 +244,19 @@ class _FencedStore:
     @classmethod
     async def claim(cls, store: Store, request: Request, lease: LeaseKeeper) -> "_FencedStore":
         """Write the request, if there is no other. Raises Taken."""
-        found = await store.snapshot(keys.TESTS)
+        running = await store.snapshot(keys.TESTS)
         writes = (
             Put(keys.connectivity_test(request.id), encode(request), lease.id),
             Put(keys.leftover(request.id), b""),
         )
-        if not found.items:
-            outcome = await store.commit([PrefixUnchanged(keys.TESTS, found.revision)], writes)
+        if not running.items:
+            outcome = await store.commit([PrefixUnchanged(keys.TESTS, running.revision)], writes)
             if isinstance(outcome, Committed):
                 return cls(store, request, lease, outcome.revision)
-        way_out = f"wait for it; that of a killed command ends within {LEASE_S:g} s"
-        raise Taken("another connectivity test is running", way_out)
+        remedy = f"wait for it; that of a killed command ends within {LEASE_S:g} s"
+        raise Taken("another connectivity test is running", remedy)
 
-    async def ask(self, stage: Stage, ready: Sequence[str] = ()) -> None:
+    async def begin_stage(self, stage: Stage, ready: Sequence[str] = ()) -> None:
         self.request = replace(self.request, stage=stage, ready=tuple(ready))
         await self.commit([], [Put(self._fence.key, encode(self.request), self.lease.id)])
 
@@ -258,52 +270,54 @@ class _FencedStore:
 
 @dataclass(frozen=True, slots=True)
 class _Test:
-    """The stages of a test; they fill in `done`."""
+    """The stages of a test; they fill in `outcome`."""
 
-    held: _FencedStore
+    fenced: _FencedStore
     intent: Intent
-    done: ConnectivityRun
+    outcome: ConnectivityRun
 
-    async def run(self, way: ExternalAccess | None, on_activity: Callable[[str], None]) -> None:
+    async def run(self, access: ExternalAccess | None, on_activity: Callable[[str], None]) -> None:
         on_activity("plugging endpoints in")
-        await connectivity.build(self.intent, self.done.transport)
-        if way is not None:
+        await connectivity.build(self.intent, self.outcome.transport)
+        if access is not None:
             try:
-                await connectivity.lead_out(self.intent, way.name, way.gateway)
+                await connectivity.lead_out(self.intent, access.name, access.gateway)
             except (IntentError, Invalid) as error:
-                self.done.notes.append(f"egress and ingress are skipped: {error}")
-                way = None
-        await self.held.ask(Stage.PLUG)
-        for host in await self._reports(Stage.PLUG):
+                self.outcome.notes.append(f"egress and ingress are skipped: {error}")
+                access = None
+        await self.fenced.begin_stage(Stage.PLUG)
+        for host in await self._wait_for_reports(Stage.PLUG):
             try:
-                await connectivity.add_service(self.intent, self.held.request.number(host))
+                await connectivity.add_service(self.intent, self.fenced.request.number(host))
             except IntentError as error:
-                self.done.lost[host] = str(error)
-        if way is not None:
-            await self._lead_in(way)
+                self.outcome.lost[host] = str(error)
+        if access is not None:
+            await self._add_ingress(access)
         on_activity("probing")
-        await self.held.ask(Stage.PROBE, self._remaining)
-        for host, report in (await self._reports(Stage.PROBE)).items():
-            self.done.results[host] = tuple(each for each in report.results if each.to in self._remaining)
+        await self.fenced.begin_stage(Stage.PROBE, self._remaining)
+        for host, report in (await self._wait_for_reports(Stage.PROBE)).items():
+            self.outcome.results[host] = tuple(
+                result for result in report.results if result.to in self._remaining
+            )
 
     @property
     def _remaining(self) -> list[str]:
-        return [host for host in self.done.hosts if host not in self.done.lost]
+        return [host for host in self.outcome.hosts if host not in self.outcome.lost]
 
-    async def _lead_in(self, way: ExternalAccess) -> None:
+    async def _add_ingress(self, access: ExternalAccess) -> None:
         """Publish a port at each host that has an uplink; one of them gets floating IPs."""
-        number, network = self.held.request.number, way.name
-        hosts = [host for host in self._remaining if host in way.uplinked]
+        number, network = self.fenced.request.number, access.name
+        hosts = [host for host in self._remaining if host in access.uplinked]
         deadline = monotonic() + _CLAIMS_S
-        while monotonic() < deadline and await way.lacking_exits(self.held, hosts):
+        while monotonic() < deadline and await access.hosts_without_snat_address(self.fenced, hosts):
             await asyncio.sleep(_POLL_S)
-            await self.held.lease.renew_if_due()
-        if way.gateway.snat and not way.gateway.hosts:
+            await self.fenced.lease.renew_if_due()
+        if access.gateway.snat and not access.gateway.hosts:
             with self._or_skipped("published ports are"):
                 for host in hosts:
                     await connectivity.publish(self.intent, network, host, number(host))
         else:
-            self.done.notes.append("published ports are skipped: routers there use no addresses of hosts")
+            self.outcome.notes.append("published ports are skipped: routers there use no addresses of hosts")
         if hosts:
             with self._or_skipped("floating IPs are"):
                 await connectivity.add_floating(self.intent, network, number(hosts[0]))
@@ -313,33 +327,33 @@ class _Test:
         try:
             yield
         except (IntentError, Invalid) as error:
-            self.done.notes.append(f"{subject} skipped: {error}")
+            self.outcome.notes.append(f"{subject} skipped: {error}")
 
-    async def _reports(self, stage: Stage) -> dict[str, Report]:
+    async def _wait_for_reports(self, stage: Stage) -> dict[str, Report]:
         """Return the reports of the remaining hosts on a stage; hosts without one are dropped."""
         reports: dict[str, Report] = {}
-        deadline = monotonic() + PATIENCE_S
+        deadline = monotonic() + STAGE_TIMEOUT_S
         while awaited := [host for host in self._remaining if host not in reports]:
             await asyncio.sleep(_POLL_S)
-            await self.held.lease.renew_if_due()
-            found = await self._read(awaited)
-            alive = (await self.held.get([keys.health(host) for host in awaited])).items
+            await self.fenced.lease.renew_if_due()
+            stored = await self._read_reports(awaited)
+            alive = (await self.fenced.get([keys.health(host) for host in awaited])).items
             for host in awaited:
-                report = found.get(host)
+                report = stored.get(host)
                 if report is not None and report.problem:
-                    self.done.lost[host] = report.problem
+                    self.outcome.lost[host] = report.problem
                 elif report is not None and report.stage is stage:
                     reports[host] = report
                 elif keys.health(host) not in alive or (report is None and stage is Stage.PROBE):
-                    self.done.lost[host] = "its agent has stopped, or can't reach the store"
+                    self.outcome.lost[host] = "its agent has stopped, or can't reach the store"
                 elif monotonic() > deadline:
-                    self.done.lost[host] = f"its agent gave no answer in {PATIENCE_S:g} s"
+                    self.outcome.lost[host] = f"its agent gave no answer in {STAGE_TIMEOUT_S:g} s"
         return reports
 
-    async def _read(self, hosts: Sequence[str]) -> Mapping[str, Report]:
-        wanted = {keys.observed(host, self.held.request.id): host for host in hosts}
+    async def _read_reports(self, hosts: Sequence[str]) -> Mapping[str, Report]:
+        wanted = {keys.observed(host, self.fenced.request.id): host for host in hosts}
         reports = {}
-        for key, item in (await self.held.get(list(wanted))).items.items():
+        for key, item in (await self.fenced.get(list(wanted))).items.items():
             try:
                 reports[wanted[key]] = decode(Report, item.value)
             except Invalid as error:

@@ -50,55 +50,64 @@ class _Failure(NamedTuple):
         return frozenset((self.source, self.result.to))
 
 
-def findings(done: ConnectivityRun) -> list[Finding]:
+def findings(run: ConnectivityRun) -> list[Finding]:
     """Return a finding for each host that did not finish, and for each kind of failure of a check."""
-    found = [
+    unfinished = [
         Finding((host,), f"{host} did not finish: {reason}", f"'plait status', and the log of {host}'s agent")
-        for host, reason in sorted(done.lost.items())
+        for host, reason in sorted(run.lost.items())
     ]
     grouped: dict[tuple[Check, str], list[_Failure]] = defaultdict(list)
-    for failure in _causes(done):
+    for failure in _root_failures(run):
         grouped[failure.result.check, failure.result.detail].append(failure)
     order = list(Check)
-    return found + [
-        _finding(done, grouped[key]) for key in sorted(grouped, key=lambda key: order.index(key[0]))
+    return unfinished + [
+        _summarize_failures(run, grouped[key]) for key in sorted(grouped, key=lambda key: order.index(key[0]))
     ]
 
 
-def _causes(done: ConnectivityRun) -> Iterator[_Failure]:
+def _root_failures(run: ConnectivityRun) -> Iterator[_Failure]:
     """Yield the failures, but not those between two hosts that do not reach each other at all."""
     failures = [
-        _Failure(host, each)
-        for host, results in sorted(done.results.items())
-        for each in results
-        if each.outcome is Outcome.FAILED
+        _Failure(host, result)
+        for host, results in sorted(run.results.items())
+        for result in results
+        if result.outcome is Outcome.FAILED
     ]
-    cut = {each.hosts for each in failures if each.result.check is Check.NETWORK}
-    shut_in = {(each.source, each.result.version) for each in failures if each.result.check is Check.OUT}
-    for each in failures:
-        check, receiver = each.result.check, (each.result.to, each.result.version)
-        if not ((check is Check.ROUTER and each.hosts in cut) or (check is Check.IN and receiver in shut_in)):
-            yield each
+    cut = {failure.hosts for failure in failures if failure.result.check is Check.NETWORK}
+    without_egress = {
+        (failure.source, failure.result.version) for failure in failures if failure.result.check is Check.OUT
+    }
+    for failure in failures:
+        check, receiver = failure.result.check, (failure.result.to, failure.result.version)
+        if not (
+            (check is Check.ROUTER and failure.hosts in cut)
+            or (check is Check.IN and receiver in without_egress)
+        ):
+            yield failure
 
 
-def _finding(done: ConnectivityRun, failures: Sequence[_Failure]) -> Finding:
+def _summarize_failures(run: ConnectivityRun, failures: Sequence[_Failure]) -> Finding:
     check, detail = failures[0].result.check, failures[0].result.detail
-    hosts, place = _place(done, failures)
-    families = " and ".join(f"IPv{version}" for version in sorted({each.result.version for each in failures}))
-    problem = f"{_SUBJECTS[check]} {place} in {families}: {detail}"
-    if sizes := [each.result.passing_bytes for each in failures if each.result.passing_bytes is not None]:
+    hosts, location = _locate_failures(run, failures)
+    families = " and ".join(
+        f"IPv{version}" for version in sorted({failure.result.version for failure in failures})
+    )
+    problem = f"{_SUBJECTS[check]} {location} in {families}: {detail}"
+    if sizes := [
+        failure.result.passing_bytes for failure in failures if failure.result.passing_bytes is not None
+    ]:
         problem += f", those of {min(sizes)} do"
-    return Finding(hosts, problem, _ADVICE.get(check) or _underlay_advice(done, check, hosts))
+    return Finding(hosts, problem, _ADVICE.get(check) or _underlay_advice(run, check, hosts))
 
 
-def _place(done: ConnectivityRun, failures: Sequence[_Failure]) -> tuple[tuple[str, ...], str]:
+def _locate_failures(run: ConnectivityRun, failures: Sequence[_Failure]) -> tuple[tuple[str, ...], str]:
     """Return the hosts to suspect, and words for the place of the failures."""
-    hosts = sorted({host for each in failures for host in each.hosts})
-    if all(len(each.hosts) == 1 for each in failures):
+    hosts = sorted({host for failure in failures for host in failure.hosts})
+    if all(len(failure.hosts) == 1 for failure in failures):
         return tuple(hosts), f"on {hosts[0] if len(hosts) == 1 else some('host', hosts)}"
-    pairs = sorted({(each.source, each.result.to) for each in failures})
-    common = frozenset.intersection(*(each.hosts for each in failures))
-    if len(common) == 1 and len(hosts) == len(done.results):
+    pairs = sorted({(failure.source, failure.result.to) for failure in failures})
+    common = frozenset.intersection(*(failure.hosts for failure in failures))
+    if len(common) == 1 and len(hosts) == len(run.results):
         (host,) = common
         if all(to == host for _, to in pairs):
             return (host,), f"from all other hosts to {host}"
@@ -114,19 +123,19 @@ def _place(done: ConnectivityRun, failures: Sequence[_Failure]) -> tuple[tuple[s
     return tuple(hosts), ", ".join(named[:_PAIRS_SHOWN]) + more
 
 
-def _underlay_advice(done: ConnectivityRun, check: Check, hosts: Sequence[str]) -> str:
-    records, tunnel = [done.hosts[each] for each in hosts], done.transport.tunnel
-    where = ", ".join(f"{each.name} ({each.vtep})" for each in records[:_PAIRS_SHOWN])
+def _underlay_advice(run: ConnectivityRun, check: Check, hosts: Sequence[str]) -> str:
+    records, tunnel = [run.hosts[host] for host in hosts], run.transport.tunnel
+    where = ", ".join(f"{host.name} ({host.vtep})" for host in records[:_PAIRS_SHOWN])
     if check is Check.LARGE:
-        mtu_bytes = min(each.underlay_mtu_bytes for each in done.hosts.values())
+        mtu_bytes = min(host.underlay_mtu_bytes for host in run.hosts.values())
         return (
             f"the MTU and the offloads of all links and routers to {where}: the underlay has to carry "
             f"{mtu_bytes} bytes, or else lower the hosts' MTU"
         )
-    ports = sorted({each.port(tunnel) for each in records})
+    ports = sorted({host.port(tunnel) for host in records})
     passage = f"UDP port {', '.join(map(str, ports))} ({tunnel})" if all(ports) else "IP protocol 47 (gre)"
-    if done.transport is TransportChoice.DIRECT:
+    if run.transport is TransportChoice.DIRECT:
         passage += " and the hosts' direct_ranges"
-    if any(each.encryption for each in records):
+    if any(host.encryption for host in records):
         passage = "WireGuard's UDP port (option mesh_port) and the mesh's devices ('plait cluster firewall')"
     return f"the underlay's links and routes to {where}, and firewalls for {passage} in both directions"

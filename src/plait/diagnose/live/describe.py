@@ -29,25 +29,25 @@ from plait.store.identity import HeldHost
 def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
     """Return the summary of the object at a key; None if there is none, or if its owner is gone."""
     if key.startswith(keys.INVENTORY):
-        return _host(lens, key.removeprefix(keys.INVENTORY))
+        return _describe_host(lens, key.removeprefix(keys.INVENTORY))
     match record := lens.get(Entity, key):
         case Port():
-            return _port(lens, record)
+            return _describe_port(lens, record)
         case Network():
-            return _network(record)
+            return _describe_network(record)
         case Subnet():
             network = lens.name(keys.network(record.network), record.project)
             return summaries.SubnetSummary(**identity(record), network=network, prefix=record.prefix)
         case Router():
-            return _router(lens, record)
+            return _describe_router(lens, record)
         case RouterInterface():
-            return _interface(lens, record)
+            return _describe_interface(lens, record)
         case Peering():
-            return _peering(lens, record)
+            return _describe_peering(lens, record)
         case Group() if not record.is_personal:
-            return _group(record)
+            return _describe_group(record)
         case Rule() if group := lens.get(Group, keys.group(record.group)):
-            return _rule(lens, record, group)
+            return _describe_rule(lens, record, group)
         case AddressGroup():
             return summaries.AddressGroupSummary(**identity(record), title=record.title or None)
         case AddressEntry() if owner := lens.get(AddressGroup, keys.address_group(record.group)):
@@ -55,15 +55,15 @@ def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
                 id=record.id, name=record.prefix, project=owner.project, address_group=owner.name
             )
         case Service():
-            return _service(lens, record)
+            return _describe_service(lens, record)
         case Backend() if service := lens.get(Service, keys.service(record.service)):
-            return _backend(lens, record, service)
+            return _describe_backend(lens, record, service)
         case FloatingAddress():
-            return _floating(lens, record)
+            return _describe_floating_ip(lens, record)
         case Publication():
-            return _published(lens, record)
+            return _describe_published_port(lens, record)
         case Entity():
-            return next(filter(None, (each.describe(lens, record) for each in FEATURE_DIAGNOSIS)), None)
+            return next(filter(None, (feature.describe(lens, record) for feature in FEATURE_DIAGNOSIS)), None)
     return None
 
 
@@ -72,7 +72,7 @@ def _group_key(id: str) -> str:
     return names.own_group_port_key(id) if id.startswith(PERSONAL) else keys.group(id)
 
 
-def _host(lens: RecordLens, name: str) -> summaries.HostSummary | None:
+def _describe_host(lens: RecordLens, name: str) -> summaries.HostSummary | None:
     host, live = lens.get(Host, keys.inventory(name)), lens.get(LiveHost, keys.host(name))
     health, held = lens.get(Health, keys.health(name)), lens.get(HeldHost, keys.held(name))
     if not (host or live or held):
@@ -90,15 +90,15 @@ def _host(lens: RecordLens, name: str) -> summaries.HostSummary | None:
     return summaries.HostSummary(id=name, name=name, project=None, state=overview.condition, details=details)
 
 
-def _network(network: Network) -> summaries.NetworkSummary:
+def _describe_network(network: Network) -> summaries.NetworkSummary:
     return summaries.NetworkSummary(
         **identity(network), title=network.title or None, external=network.physical, enabled=network.enabled
     )
 
 
-def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
+def _describe_port(lens: RecordLens, port: Port) -> summaries.PortSummary:
     groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
-    state, reason = _condition(lens, port)
+    state, reason = _port_condition(lens, port)
     if CLOSED in groups and reason is None:
         reason = f"closed, because {port.why_closed}"
     return summaries.PortSummary(
@@ -120,7 +120,7 @@ def _port(lens: RecordLens, port: Port) -> summaries.PortSummary:
     )
 
 
-def _condition(lens: RecordLens, port: Port) -> tuple[summaries.PortCondition, str | None]:
+def _port_condition(lens: RecordLens, port: Port) -> tuple[summaries.PortCondition, str | None]:
     """Return a port's state and the reason for it."""
     if port.host is None:
         return state_of(port, None, has_agent=False), "it is on no host"
@@ -134,7 +134,7 @@ def _condition(lens: RecordLens, port: Port) -> tuple[summaries.PortCondition, s
     return state, status.reason or None
 
 
-def _router(lens: RecordLens, router: Router) -> summaries.RouterSummary:
+def _describe_router(lens: RecordLens, router: Router) -> summaries.RouterSummary:
     gateway = router.gateway
     return summaries.RouterSummary(
         **identity(router),
@@ -145,7 +145,7 @@ def _router(lens: RecordLens, router: Router) -> summaries.RouterSummary:
     )
 
 
-def _interface(lens: RecordLens, interface: RouterInterface) -> summaries.InterfaceSummary:
+def _describe_interface(lens: RecordLens, interface: RouterInterface) -> summaries.InterfaceSummary:
     return summaries.InterfaceSummary(
         id=interface.id,
         name=interface.address,
@@ -156,7 +156,7 @@ def _interface(lens: RecordLens, interface: RouterInterface) -> summaries.Interf
     )
 
 
-def _peering(lens: RecordLens, peering: Peering) -> summaries.PeeringSummary:
+def _describe_peering(lens: RecordLens, peering: Peering) -> summaries.PeeringSummary:
     peer = lens.name(keys.router(peering.peer), peering.project)
     return summaries.PeeringSummary(
         id=peering.id,
@@ -168,7 +168,7 @@ def _peering(lens: RecordLens, peering: Peering) -> summaries.PeeringSummary:
     )
 
 
-def _group(group: Group) -> summaries.GroupSummary:
+def _describe_group(group: Group) -> summaries.GroupSummary:
     return summaries.GroupSummary(
         **identity(group),
         title=group.title or None,
@@ -178,7 +178,7 @@ def _group(group: Group) -> summaries.GroupSummary:
     )
 
 
-def _rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.RuleSummary:
+def _describe_rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.RuleSummary:
     key_of = keys.address_group if rule.address_group else _group_key
     remote = {id: lens.name(key_of(id), group.project) for id in (rule.remote_set,) if id}
     owner = lens.name(_group_key(group.id), group.project)
@@ -198,17 +198,17 @@ def _rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.RuleSummary:
     )
 
 
-def _service(lens: RecordLens, service: Service) -> summaries.ServiceSummary:
+def _describe_service(lens: RecordLens, service: Service) -> summaries.ServiceSummary:
     return summaries.ServiceSummary(
         **identity(service),
         auxiliary=service.is_auxiliary,
         network=lens.name(keys.network(service.network), service.project),
         addresses=service.ips,
-        ports=tuple(f"{each.number}/{each.protocol}" for each in service.ports),
+        ports=tuple(f"{port.number}/{port.protocol}" for port in service.ports),
     )
 
 
-def _backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.BackendSummary:
+def _describe_backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.BackendSummary:
     key = None if backend.place is None else keys.port(*backend.place)
     port = None if key is None else lens.get(Port, key)
     reason = lens.not_ready(port) if port else ""
@@ -226,7 +226,7 @@ def _backend(lens: RecordLens, backend: Backend, service: Service) -> summaries.
     )
 
 
-def _floating(lens: RecordLens, floating: FloatingAddress) -> summaries.FloatingSummary:
+def _describe_floating_ip(lens: RecordLens, floating: FloatingAddress) -> summaries.FloatingSummary:
     return summaries.FloatingSummary(
         **identity(floating, unnamed=floating.address),
         network=lens.name(keys.network(floating.network), floating.project),
@@ -235,7 +235,7 @@ def _floating(lens: RecordLens, floating: FloatingAddress) -> summaries.Floating
     )
 
 
-def _published(lens: RecordLens, publication: Publication) -> summaries.PublishedSummary:
+def _describe_published_port(lens: RecordLens, publication: Publication) -> summaries.PublishedSummary:
     project, published = publication.project, f"{publication.public_number}/{publication.protocol}"
     return summaries.PublishedSummary(
         **identity(publication, unnamed=published),

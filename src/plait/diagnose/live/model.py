@@ -27,7 +27,7 @@ from plait.store.kinds import COPY, kind_at
 EventAction = Literal["created", "changed", "deleted", "present"]
 
 _SUMMARIES = features.merged(
-    CORE_SUMMARIES, (each for feature in FEATURE_DIAGNOSIS for each in feature.summaries), kind_of
+    CORE_SUMMARIES, (summary for feature in FEATURE_DIAGNOSIS for summary in feature.summaries), kind_of
 )
 KINDS = tuple(map(kind_of, _SUMMARIES))
 """All kinds of summaries, each after those that it refers to."""
@@ -92,7 +92,7 @@ class LiveCluster:
         self.revision = revision
         self.rows: dict[str, Summary] = {}
         self._records: dict[str, Entity] = {}
-        self._losses = HostReachability()
+        self._reachability = HostReachability()
         self._reads: dict[str, tuple[str, ...]] = {}
         self._readers: dict[str, set[str]] = {}
         self.apply(revision, (Change(key, value) for key, value in items.items()))
@@ -116,16 +116,16 @@ class LiveCluster:
                 # A host exists by any of three records, and its row has the key of the inventory.
                 stale.add(keys.inventory(key.rpartition("/")[2]) if kind in (LiveHost, HeldHost) else key)
                 stale.update(self._readers.get(key, ()))
-        events = (self._refresh(key, former.get(key)) for key in stale)
-        return sorted(filter(None, events), key=_order)
+        events = (self._refresh_row(key, former.get(key)) for key in stale)
+        return sorted(filter(None, events), key=_event_order)
 
     def _note_host(self, key: str) -> Iterable[str]:
         """Return the key of a host's changed record, and those of the hosts whose verdict may differ."""
         record = self._records.get(key)
         live = record if isinstance(record, LiveHost) else None
-        return map(keys.host, self._losses.note(key.removeprefix(keys.HOSTS), live))
+        return map(keys.host, self._reachability.note(key.removeprefix(keys.HOSTS), live))
 
-    def _refresh(self, key: str, former: Entity | None) -> Event | None:
+    def _refresh_row(self, key: str, former: Entity | None) -> Event | None:
         """Describe an object anew; `former` is its record before these commits, if they wrote it."""
         before, after = self.rows.pop(key, None), self._describe(key)
         if after is None:
@@ -133,7 +133,9 @@ class LiveCluster:
         self.rows[key] = after
         if before is None:
             return event_of(after, "created", revision=self.revision)
-        changed = _differing(before, after) | (_differing(former, self._records.get(key)) - _BOOKKEEPING)
+        changed = _changed_fields(before, after) | (
+            _changed_fields(former, self._records.get(key)) - _BOOKKEEPING
+        )
         return event_of(after, "changed", revision=self.revision, changed=changed) if changed else None
 
     def _describe(self, key: str) -> Summary | None:
@@ -141,7 +143,7 @@ class LiveCluster:
             self._readers[read].remove(key)
             if not self._readers[read]:
                 del self._readers[read]
-        lens = RecordLens(self._records, self._losses)
+        lens = RecordLens(self._records, self._reachability)
         row = describe(lens, key)
         if (others := lens.read - {key}) and (row is not None or key in self._records):
             self._reads[key] = tuple(others)
@@ -150,13 +152,13 @@ class LiveCluster:
         return row
 
 
-def _differing(before: msgspec.Struct | None, after: msgspec.Struct | None) -> set[str]:
+def _changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) -> set[str]:
     if before is None or after is None or before == after:
         return set()
     return {field for field in after.__struct_fields__ if getattr(before, field) != getattr(after, field)}
 
 
-def _order(event: Event) -> tuple[int, str]:
+def _event_order(event: Event) -> tuple[int, str]:
     """Parts are deleted before their owner, and created after it."""
     rank = KINDS.index(event.kind) + 1
     return (-rank if event.action == "deleted" else rank, event.name)

@@ -34,27 +34,27 @@ class Reachers(msgspec.Struct, frozen=True, kw_only=True):
 
 async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> list[Reachers]:
     """Return who may reach each of the ports that `ref` means. Raises NotFound, Invalid, StoreError."""
-    return [await _reachers(store, each, only) for each in await PortLookup(store, project).ports(ref)]
+    return [await _find_senders(store, port, only) for port in await PortLookup(store, project).ports(ref)]
 
 
-async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
-    stored, senders = await _read(store, port)
+async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reachers:
+    stored, senders = await _read_surroundings(store, port)
     statuses = await port_statuses(store, list(stored.ports.values()))
     unready = {
         id: reason
-        for id, each in stored.ports.items()
-        if (reason := not_ready(each, stored.hosts, statuses.get(id)))
+        for id, other in stored.ports.items()
+        if (reason := not_ready(other, stored.hosts, statuses.get(id)))
     }
     if port.id in unready:
         return Reachers(port=port, stored=stored, reason=unready[port.id])
     check = ConnectionCheck(stored, unready)
     notes = [unfiltered_note(port)] if port.foreign_networks else []
-    if down := sum(each.id in unready and each.project == port.project for each in senders):
+    if down := sum(sender.id in unready and sender.project == port.project for sender in senders):
         notes.append(f"{counted(down, 'port')} left out, because they are not up: see 'plait port list'")
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")
-    senders = [each for each in senders if each.id not in unready]
+    senders = [sender for sender in senders if sender.id not in unready]
     inside = sources(stored, check, port, senders, only)
     for feature in FEATURE_DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
         proxies = list(filter(feature.group_of, senders))
@@ -69,7 +69,7 @@ async def _reachers(store: Store, port: Port, only: TrafficFilter) -> Reachers:
     )
 
 
-async def _read(store: Store, port: Port) -> tuple[Stored, list[Port]]:
+async def _read_surroundings(store: Store, port: Port) -> tuple[Stored, list[Port]]:
     """Return the records around a port, and the other ports of the networks that are joined with its own."""
     reading = ViewReader(store)
     await reading.hosts()
@@ -78,7 +78,7 @@ async def _read(store: Store, port: Port) -> tuple[Stored, list[Port]]:
     await reading.endpoints(joined)
     ports = list(reading.stored.ports.values())
     # A sender's rules count members in all networks that are joined with the sender's.
-    senders = {each.network: each for each in ports}.values()
+    senders = {member.network: member for member in ports}.values()
     await reading.endpoints(await reading.surroundings(senders, WITH_VRFS))
-    await reading.groups({group for each in ports for group in each.groups})
-    return reading.stored, [each for each in ports if each.id != port.id]
+    await reading.groups({group for member in ports for group in member.groups})
+    return reading.stored, [member for member in ports if member.id != port.id]

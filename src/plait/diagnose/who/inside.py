@@ -65,37 +65,43 @@ def kinds(rules: Sequence[Rule], family: int, only: TrafficFilter) -> Iterator[T
     """Yield the kinds in question, ports in ascending order."""
     named = (*_USUAL, *sorted({rule.exact_protocol for rule in rules} - {*_USUAL, Protocol.ANY}))
     for protocol in named if only.protocol is None else (only.protocol,):
-        of_it = [rule for rule in rules if rule.exact_protocol is protocol]
+        of_protocol = [rule for rule in rules if rule.exact_protocol is protocol]
         if only.number is not None:
             yield Traffic(protocol, (only.number, only.number))
             continue
-        cuts = {cut for rule in of_it if rule.ports for cut in (rule.ports[0], rule.ports[1] + 1)}
+        cuts = {cut for rule in of_protocol if rule.ports for cut in (rule.ports[0], rule.ports[1] + 1)}
         for first, beyond in pairwise(sorted({0, *cuts, MAX_NUMBER + 1})):
             yield Traffic(protocol, (first, beyond - 1))
         messages = {
-            (kind, rule.icmp_code or 0) for rule in of_it if (kind := rule.icmp_type_of(family)) is not None
+            (kind, rule.icmp_code or 0)
+            for rule in of_protocol
+            if (kind := rule.icmp_type_of(family)) is not None
         }
-        yield from (Traffic(protocol, icmp=each) for each in sorted(messages - {(ECHO_REQUEST[family], 0)}))
+        yield from (
+            Traffic(protocol, icmp=message) for message in sorted(messages - {(ECHO_REQUEST[family], 0)})
+        )
     if only.protocol is None:
         others = (Protocol(str(number)) for number in reversed(range(256)))
-        yield Traffic(next(each for each in others if each not in named), besides=named)
+        yield Traffic(next(protocol for protocol in others if protocol not in named), besides=named)
 
 
 def allowed(among: Sequence[Traffic], admits: Callable[[Traffic], Judgement | None]) -> tuple[Allowed, ...]:
     """Return the kinds that pass, in few entries. `admits` returns the receiver's verdict on such a kind."""
-    passing = [Allowed(each, verdict.rule) for each in among if (verdict := admits(each)) is not None]
-    if len(passing) == len(among) and among[-1].besides and len({each.rule for each in passing}) == 1:
+    passing = [
+        Allowed(traffic, verdict.rule) for traffic in among if (verdict := admits(traffic)) is not None
+    ]
+    if len(passing) == len(among) and among[-1].besides and len({entry.rule for entry in passing}) == 1:
         return (Allowed(Traffic(Protocol.ANY), passing[0].rule),)
     joined: list[Allowed] = []
     for traffic, rule in passing:
         first, last = traffic.ports
-        if joined and _leads_on(joined[-1], traffic, rule):
+        if joined and _continues_range(joined[-1], traffic, rule):
             first = joined.pop().traffic.ports[0]
         joined.append(Allowed(traffic._replace(ports=(first, last)), rule))
     return tuple(joined)
 
 
-def _leads_on(before: Allowed, traffic: Traffic, rule: Rule | None) -> bool:
+def _continues_range(before: Allowed, traffic: Traffic, rule: Rule | None) -> bool:
     is_alike = before.traffic.protocol is traffic.protocol and before.rule == rule
     return is_alike and before.traffic.ports[1] + 1 == traffic.ports[0]
 
@@ -122,7 +128,7 @@ def sources(
             family = span(target).version
             if span(source).version != family:
                 continue
-            subnets = tuple(each.subnet for each in sender.addresses)
+            subnets = tuple(fixed.subnet for fixed in sender.addresses)
             alike: Hashable = (
                 sender.network,
                 subnets,
@@ -137,7 +143,7 @@ def sources(
             if alike not in answers:
                 groups = {*sender.groups, *receiver.groups}
                 rules = [rule for rule in stored.rules.values() if rule.group in groups]
-                admits = partial(_admits, check, (sender, source), (receiver, target))
+                admits = partial(_judge_traffic, check, (sender, source), (receiver, target))
                 answers[alike] = allowed(list(kinds(rules, family, only)), admits)
             if answers[alike]:
                 yield AllowedSender(sender, source, target, answers[alike])
@@ -145,21 +151,21 @@ def sources(
 
 def addresses_of(stored: Stored) -> dict[str, list[str]]:
     """Return the addresses of each port by its id, with those that its host announces for it."""
-    found = {id: list(port.ips) for id, port in stored.ports.items()}
+    addresses = {id: list(port.ips) for id, port in stored.ports.items()}
     for claim in stored.claims:
-        if claim.port in found:
-            found[claim.port] = list(dict.fromkeys((*found[claim.port], *claim.ips, *claim.learned)))
-    return found
+        if claim.port in addresses:
+            addresses[claim.port] = list(dict.fromkeys((*addresses[claim.port], *claim.ips, *claim.learned)))
+    return addresses
 
 
-def _admits(
+def _judge_traffic(
     check: ConnectionCheck, start: tuple[Port, str], end: tuple[Port, str], traffic: Traffic
 ) -> Judgement | None:
     """Return the receiver's verdict if the first packet arrives and its answer comes back."""
     (sender, source), (receiver, target) = start, end
     attempt = traffic.attempt(source, target)
     there = check.request(sender, attempt)
-    arrival = next((each for each in there.arrivals if each.port.id == receiver.id), None)
+    arrival = next((arrival for arrival in there.arrivals if arrival.port.id == receiver.id), None)
     if arrival is None or not there.passes or not check.answer(receiver, attempt).passes:
         return None
     return arrival.judgement
@@ -174,13 +180,13 @@ class _Prefixes:
         for subnet in stored.subnets.values():
             named += [subnet.prefix, *(route.destination for route in subnet.routes)]
         for router in stored.routers.values():
-            named += [each for route in router.routes for each in (route.destination, *route.next_hops)]
+            named += [prefix for route in router.routes for prefix in (route.destination, *route.next_hops)]
         self._spans = set(map(span, named))
-        self._lengths = sorted({(each.version, each.bits) for each in self._spans}, reverse=True)
+        self._lengths = sorted({(prefix.version, prefix.bits) for prefix in self._spans}, reverse=True)
 
     def narrowest(self, address: str) -> Span | None:
         """Return the longest prefix with the address; it determines all the others."""
-        own = span(address)
-        shifts = (own.bits - bits for version, bits in self._lengths if version == own.version)
-        around = (Span(own.version, own.first >> shift << shift, own.bits - shift) for shift in shifts)
-        return next((each for each in around if each in self._spans), None)
+        host = span(address)
+        shifts = (host.bits - bits for version, bits in self._lengths if version == host.version)
+        around = (Span(host.version, host.first >> shift << shift, host.bits - shift) for shift in shifts)
+        return next((prefix for prefix in around if prefix in self._spans), None)

@@ -40,7 +40,7 @@ class Clients(NamedTuple):
     allowed: tuple[Allowed, ...]
 
 
-class _Entrance(NamedTuple):
+class _IngressPath(NamedTuple):
     """External addresses of one IP version with the same path; of a published port, for its `number`."""
 
     addresses: Sequence[str]
@@ -56,37 +56,39 @@ async def clients(
     sets = {rule.address_group for rule in rules}
     named = [
         *(rule.cidr for rule in rules if rule.cidr),
-        *(each.prefix for each in stored.entries if each.group in sets),
+        *(entry.prefix for entry in stored.entries if entry.group in sets),
     ]
 
-    def allowed_from(entrance: _Entrance, inner: Attempt, client: str) -> tuple[Allowed, ...]:
+    def allowed_from(ingress: _IngressPath, inner: Attempt, client: str) -> tuple[Allowed, ...]:
         def admits(traffic: Traffic) -> Judgement | None:
-            seen = traffic._replace(ports=(inner.number, inner.number)) if entrance.number else traffic
+            seen = traffic._replace(ports=(inner.number, inner.number)) if ingress.number else traffic
             arrival = check.arrive(port, seen.attempt(client, inner.target))
             return None if arrival.reason else arrival.judgement
 
-        asked = TrafficFilter(entrance.protocol, entrance.number) if entrance.number else only
+        asked = TrafficFilter(ingress.protocol, ingress.number) if ingress.number else only
         return allowed(list(kinds(rules, inner.family, asked)), admits)
 
-    records, found = QuestionRecords(store), list[Clients]()
-    async for entrance in _entrances(store, stored, port):
-        opening = await _opening(records, port, entrance)
+    records, admitted = QuestionRecords(store), list[Clients]()
+    async for ingress in _ingress_paths(store, stored, port):
+        opening = await _first_reaching_address(records, port, ingress)
         if opening is None:
             continue
         address, inner = opening
-        if entrance.number and only not in (
+        if ingress.number and only not in (
             TrafficFilter(),
             TrafficFilter(inner.protocol),
             TrafficFilter(inner.protocol, inner.number),
         ):
             continue
-        for prefix, without, passing in _regions(named, inner.family, partial(allowed_from, entrance, inner)):
-            found.append(Clients(prefix, without, address, len(entrance.addresses) > 1, passing))
+        for prefix, without, passing in _allowed_prefixes(
+            named, inner.family, partial(allowed_from, ingress, inner)
+        ):
+            admitted.append(Clients(prefix, without, address, len(ingress.addresses) > 1, passing))
     for gateway, address in _from_own_host(stored, port):
         inner = first_packet(gateway, address, Protocol.ICMP, 0)
-        if passing := allowed_from(_Entrance([address]), inner, gateway):
-            found.append(Clients(str(ip_network(gateway)), (), address, False, passing))
-    return found
+        if passing := allowed_from(_IngressPath([address]), inner, gateway):
+            admitted.append(Clients(str(ip_network(gateway)), (), address, False, passing))
+    return admitted
 
 
 def _from_own_host(stored: Stored, port: Port) -> Iterator[tuple[str, str]]:
@@ -100,45 +102,59 @@ def _from_own_host(stored: Stored, port: Port) -> Iterator[tuple[str, str]]:
             yield subnet.gateway, fixed.address
 
 
-async def _entrances(store: Store, stored: Stored, port: Port) -> AsyncIterator[_Entrance]:
+async def _ingress_paths(store: Store, stored: Stored, port: Port) -> AsyncIterator[_IngressPath]:
     """Yield the ingress paths that may reach the port, also by a service."""
-    own = addresses_of(stored)[port.id]
-    floating = [each.address for each in stored.floating.values() if each.inside in own]
+    port_addresses = addresses_of(stored)[port.id]
+    floating = [
+        floating_ip.address
+        for floating_ip in stored.floating.values()
+        if floating_ip.inside in port_addresses
+    ]
     is_physical = stored.networks[port.network].physical is not None
-    for address in (*sorted(floating), *(each for each in own if is_physical or ":" in each)):
-        yield _Entrance([address])
+    for address in (*sorted(floating), *(ip for ip in port_addresses if is_physical or ":" in ip)):
+        yield _IngressPath([address])
     uses = await uses_of(store, port.id)
     published = list(uses.publications)
     for backend in uses.backends:
         published += (await uses_of(store, backend.service)).publications
-    exits = list(readable(HostSnatAddresses, (await store.snapshot(keys.EXITS)).items)) if published else []
+    snat_records = (
+        list(readable(HostSnatAddresses, (await store.snapshot(keys.EXITS)).items)) if published else []
+    )
     uplink = await find_host_uplink(store) if published else None
     uplinks = () if uplink is None else (uplink.id,)
     living = list(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []
-    for each in sorted(published, key=lambda each: (each.number, each.protocol)):
-        if each.floating is not None:
-            shared = (await store.get([keys.floating(each.floating)])).items
+    for publication in sorted(published, key=lambda publication: (publication.number, publication.protocol)):
+        if publication.floating is not None:
+            shared = (await store.get([keys.floating(publication.floating)])).items
             addresses = [one.address for one in readable(FloatingAddress, shared)]
-        elif each.network in uplinks:
-            hosts = (one for one in living if each.host in (None, one.name))
+        elif publication.network in uplinks:
+            hosts = (one for one in living if publication.host in (None, one.name))
             own_addresses = sorted(address for one in hosts for address in one.addresses)
             addresses = [
-                one for one in own_addresses if any(covers(at.address, one) for at in each.listeners)
+                one for one in own_addresses if any(covers(at.address, one) for at in publication.listeners)
             ]
         else:
-            there = (one for one in exits if one.network == each.network and each.host in (None, one.host))
+            there = (
+                one
+                for one in snat_records
+                if one.network == publication.network and publication.host in (None, one.host)
+            )
             addresses = sorted(fixed.address for one in there for fixed in one.addresses)
         for family in _EVERYBODY:
-            yield _Entrance(
-                [one for one in addresses if span(one).version == family], each.protocol, each.public_number
+            yield _IngressPath(
+                [one for one in addresses if span(one).version == family],
+                publication.protocol,
+                publication.public_number,
             )
 
 
-async def _opening(records: QuestionRecords, port: Port, entrance: _Entrance) -> tuple[str, Attempt] | None:
+async def _first_reaching_address(
+    records: QuestionRecords, port: Port, ingress: _IngressPath
+) -> tuple[str, Attempt] | None:
     """Return the first address whose packets reach the port's rules, and the packet as the port sees it."""
-    for address in entrance.addresses:
+    for address in ingress.addresses:
         # The ingress path is the same for every client.
-        entering = await enter(records, Entering(address, address, entrance.protocol, entrance.number))
+        entering = await enter(records, Entering(address, address, ingress.protocol, ingress.number))
         for end in (entering,) if entering.served is None else entering.served.choices:
             if (
                 end.attempt
@@ -149,12 +165,12 @@ async def _opening(records: QuestionRecords, port: Port, entrance: _Entrance) ->
     return None
 
 
-def _regions(
+def _allowed_prefixes(
     named: Iterable[str], family: int, allowed_from: Callable[[str], tuple[Allowed, ...]]
 ) -> Iterator[tuple[str, tuple[str, ...], tuple[Allowed, ...]]]:
     """Yield the prefixes from which something passes, each with those in it that are treated otherwise."""
     everybody = _EVERYBODY[family]
-    inner = _nested({everybody, *(each for each in named if span(each).version == family)})
+    inner = _nest_prefixes({everybody, *(prefix for prefix in named if span(prefix).version == family)})
     clients = {prefix: _first_outside(prefix, parts) for prefix, parts in inner.items()}
     passing = {prefix: allowed_from(client) if client else () for prefix, client in clients.items()}
 
@@ -171,7 +187,7 @@ def _regions(
             yield prefix, without, passing[prefix]
 
 
-def _nested(prefixes: Iterable[str]) -> dict[str, list[str]]:
+def _nest_prefixes(prefixes: Iterable[str]) -> dict[str, list[str]]:
     """Return for each prefix the widest ones in it, in order."""
     inner: dict[str, list[str]] = {}
     around: list[str] = []

@@ -310,7 +310,7 @@ def _pairs(seen: Overview) -> Iterator[str]:
     for pair in shown:
         slow = f"; slow: {pair.slow}" if pair.slow else ""
         at = f", at {' and '.join(pair.addresses)}" if pair.addresses and not pair.relay else ""
-        yield f"{' and '.join(pair.hosts)}: {pair.way}{since_text(pair.since)}{at}{slow}"
+        yield f"{' and '.join(pair.hosts)}: {pair.path_text}{since_text(pair.since)}{at}{slow}"
     if others := len(answering) - len(shown):
         causes = [pair.slow for pair in seen.pairs if pair.slow and pair.answers and not pair.relay]
         slow = f"; {len(causes)} of them slow, such as: {causes[0]}" if causes else ""

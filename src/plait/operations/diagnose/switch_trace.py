@@ -30,7 +30,7 @@ async def switch_agrees(socket: str, verdict: TraceVerdict) -> bool | None:
     ]
     if source is None or not passages:
         return None
-    site = verdict.sites[source.host or ""]
+    site = verdict.hosts[source.host or ""]
     for passage in passages:
         ask = {"port": passage.sender, "flow": exact_text(passage.packet), "state": state_text(passage.state)}
         try:

@@ -51,8 +51,8 @@ def verdict_lines(verdict: "TraceVerdict", agrees: bool | None) -> Iterator[str 
     yield Headline(word, colour, _ends(verdict))
     if verdict.reason:
         yield f"  because {_without_tables(verdict)}"
-    if verdict.way_out:
-        yield f"  remedy: {verdict.way_out}"
+    if verdict.remedy:
+        yield f"  remedy: {verdict.remedy}"
     ways = [list(_way(verdict, passage)) for passage in _shown(verdict)]
     shown = {text for way in ways for _, text in way}
     for note in verdict.notes:
@@ -73,8 +73,8 @@ def live_verdict_lines(computed: "TraceVerdict", live: "LiveTrace") -> Iterator[
         yield f"  because {'its host does not answer' if live.silent else _without_tables(computed)}"
     elif (reason := live_reason(live_row(live))) is not None:
         yield f"  because {reason}"
-    if computed.way_out and not live.is_well:
-        yield f"  remedy: {computed.way_out}"
+    if computed.remedy and not live.is_well:
+        yield f"  remedy: {computed.remedy}"
     if live.is_well != computed.is_well and live.outcome not in ("refused", "unanswered"):
         yield f"  note: by the store alone it would be {_word(computed)[0]}"
     yield from live_lines(live_row(live))
@@ -258,7 +258,7 @@ def step_row(verdict: "TraceVerdict", leg: "Leg", index: int) -> dict[str, Any]:
     if step.flow is None:
         empty = ("priority", "match", "actions", "app", "owner_kind", "owner", "owner_name")
         return row | dict.fromkeys(empty)
-    site = verdict.sites[leg.host]
+    site = verdict.hosts[leg.host]
     entry = site.compiler.flows[step.flow.key]
     match, actions = site.texts(step.flow, partial(verdict.stored.name_of, "station"))
     return row | {
@@ -278,7 +278,7 @@ def verdict_json(verdict: "TraceVerdict", agrees: bool | None) -> TraceAnswer:
         "delivered": verdict.is_delivered,
         "answered": verdict.is_answered,
         "reason": verdict.reason or None,
-        "way_out": verdict.way_out or None,
+        "way_out": verdict.remedy or None,
         "from": verdict.client if verdict.source is None else verdict.source.name,
         "to": None if verdict.target is None else verdict.target.name,
         "from_container": None if verdict.source is None else verdict.source.container_name,

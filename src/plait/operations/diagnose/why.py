@@ -173,8 +173,8 @@ def _lines(answer: "WhyVerdict") -> Iterator[str | Headline]:
         yield f"  because {answer.reason}"
     for condition in answer.conditions:
         yield f"  only if {condition}"
-    if answer.way_out:
-        yield f"  remedy: {answer.way_out}"
+    if answer.remedy:
+        yield f"  remedy: {answer.remedy}"
     for note in answer.notes:
         yield f"  note: {note}"
     for name, passage in (("there", answer.there), ("and back", answer.back)):
@@ -221,7 +221,7 @@ def _as_json(answer: "WhyVerdict") -> WhyAnswer:
     return {
         "passes": answer.passes,
         "reason": answer.reason or None,
-        "way_out": answer.way_out or None,
+        "way_out": answer.remedy or None,
         "from": None if answer.source is None else answer.source.name,
         "to": None if answer.target is None else answer.target.name,
         "from_container": None if answer.source is None else answer.source.container_name,

@@ -61,7 +61,7 @@ def _passed_over(stored: "Stored", judgement: "Judgement") -> Iterator[str]:
 
 
 def _way(passage: "Passage") -> str:
-    way = passage.way
+    way = passage.path
     if way.reason:
         return f"none: {way.reason}"
     if way.router is None and passage.leaving is not None:
@@ -93,10 +93,10 @@ def _leaving(leaving: "Leaving") -> str:
 
 def passage_json(stored: "Stored", passage: "Passage") -> dict[str, Any]:
     """Return a passage as JSON values."""
-    way = passage.way
+    way = passage.path
     return {
         "passes": passage.passes,
-        "reason": passage.why_not or None,
+        "reason": passage.failure or None,
         "sender_up": passage.is_sender_up,
         "out": judgement_json(stored, passage.outward),
         "has_way": not way.reason,
@@ -210,10 +210,10 @@ def entering_lines(stored: "Stored", entering: "Entering") -> Iterator[str]:
     by = f" by host {entering.host!r}" if entering.host else ""
     if entering.network:
         yield f"in from network {entering.network!r}{by}, from {entering.client}"
-    if entering.leads_to:
+    if entering.owner_text:
         number = entering.number if entering.protocol.has_ports else None
         asked = entering.address if number is None else _at(entering.address, number)
-        yield f"  {asked}: {entering.leads_to}{_onward(entering)}"
+        yield f"  {asked}: {entering.owner_text}{_onward(entering)}"
     if entering.served is not None:
         yield ""
         yield from served_lines(stored, entering.served)
@@ -280,7 +280,7 @@ def entering_json(stored: "Stored", entering: "Entering") -> dict[str, Any]:
         "network": entering.network or None,
         "host": entering.host or None,
         "has_way": not entering.reason or (inside is not None and entering.reason == inside.reason),
-        "leads_to": entering.leads_to or None,
+        "leads_to": entering.owner_text or None,
         "port": None if entering.port is None else entering.port.name,
         "inside": None if attempt is None else attempt.target,
         "inside_port": None if attempt is None or not attempt.protocol.has_ports else attempt.number,
