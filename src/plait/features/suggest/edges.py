@@ -7,6 +7,7 @@
 Rule 1: a member outlives its ports, because containers are recreated: it is known by its name alone.
 Rule 2: a service of Compose is a node of its own, unless a group has no other members. Any other member is
 folded into its smallest group, or else into its load balancer.
+    `device`: the laptop or phone that has this port beside others.
 """
 
 import shlex
@@ -72,11 +73,13 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The ports of one `Port.workload`, or one port without a workload.
 
     `groups`: the names of the groups that all its ports are in. `service`: the name of its load balancer.
+    `device`: the laptop or phone that has this port beside others.
     """
 
     node: Node
     groups: tuple[str, ...] = ()
     service: str | None = None
+    device: str | None = None
 
     @property
     def is_of_compose(self) -> bool:
@@ -123,6 +126,7 @@ def members_of(
                 sorted(each for each in names if not each.startswith((CLOSED, "plait-log-", DEVICES_GROUP)))
             ),
             service=min((services[each.id] for each in own if each.id in services), default=None),
+            device=own[0].of_device,
         )
     return found
 
@@ -146,7 +150,7 @@ def _folded(member: Member, sizes: Mapping[str, int]) -> Node:
         return Node(Kind.GROUP, smallest, smallest)
     if member.service is not None and not member.is_of_compose:
         return Node(Kind.SERVICE, member.service)
-    return member.node
+    return member.node if member.device is None else Node(Kind.PORT, member.device)
 
 
 def _free_name(wanted: str, taken: Collection[str]) -> str:

@@ -158,6 +158,9 @@ def _around(recording: Recording, chosen: set[Node]) -> Recording:
         each for each in recording.connections if chosen & {each.edge.source, each.edge.destination}
     ]
     ends = chosen.union(*((each.edge.source, each.edge.destination) for each in connections))
+    members = [endpoint.member for endpoint in recording.endpoints if endpoint.member.device]
+    devices = {member.device for member in members if member.node in ends}
+    ends.update(member.node for member in members if member.device in devices)
     return replace(
         recording,
         connections=connections,

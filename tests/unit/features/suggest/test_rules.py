@@ -5,7 +5,7 @@ import pytest
 from tests.unit.manifest.stores import apply, project, revision
 
 from plait.features.suggest import recording as limits
-from plait.features.suggest.edges import Edge, Kind, Member, Node
+from plait.features.suggest.edges import Edge, Kind, Member, Node, members_of, node_of
 from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording, merged
 from plait.features.suggest.replay import replay
 from plait.features.suggest.rules import Suggestion
@@ -13,6 +13,7 @@ from plait.intent import Intent, PortSpec
 from plait.manifest.applying import Applier, Unexpected, validate
 from plait.manifest.text.reading import read
 from plait.model.checks import Invalid
+from plait.model.entities import Port
 
 WEB, DB, VISITOR = (Node(Kind.CONTAINER, f"shop/{each}") for each in ("web", "db", "visitor"))
 NET, DEVICE = {"networks": {"net": {"subnets": ["10.0.0.0/24"]}}}, "p0000-000000001"
@@ -199,3 +200,20 @@ def test_merged_recordings_fold_ephemeral_ports_and_public_clients() -> None:
     )
     assert whole.connections[0].edge.ports == EPHEMERAL
     assert (len(whole.connections), sum(each.count for each in whole.connections)) == (34, 300)
+
+
+@pytest.mark.parametrize("compose", [[], ["shop"]])
+def test_a_device_gets_one_group_in_all_its_networks(compose: list[str]) -> None:
+    """A device's manifest has one list of groups, so an export would lose those of a further port."""
+    ports = [
+        Port(id=name, name=name, network=network, mac="02:00:00:00:00:01", of_device="ana")
+        for name, network in (("ana", "front"), ("ana-net", "net"))
+    ]
+    watched, members = recording(seen(node_of(ports[1]), DB, 5432)), members_of(ports, {}, {})
+    watched.endpoints += (Endpoint(members[node_of(port)], port.network) for port in ports)
+    document = Suggestion(watched, compose).document
+    assert {name: port["groups"] for name, port in document["ports"].items()} == {
+        "ana": ["ana"],
+        "ana-net": ["ana"],
+    }
+    assert [rule["group"] for rule in document["groups"]["shop-db"]["rules"]] == ["ana"]
