@@ -76,6 +76,15 @@ def test_the_remedy_of_a_wrong_label_is_that_of_its_message() -> None:
     assert not states.remedies
 
 
+def test_no_error_has_its_remedy_inside_its_problem() -> None:
+    one_text = re.compile(
+        r'\b(?:Invalid|StoreError|StoreUnavailable|ConfigError)\(((?:\s*f?"[^"\n]*")+)\s*\)'
+    )
+    texts = (text for path in ROOT.glob("src/**/*.py") for text in one_text.findall(path.read_text()))
+    joined = [text for text in texts if re.search(r": [a-z'][^:]*$", text)]
+    assert not joined, "pass the remedy as a second argument"
+
+
 def test_a_remedy_passes_the_errors_that_quote_it_and_no_others() -> None:
     def handled(template: str) -> Invalid:
         error = Invalid(template.format(cause := Invalid("a: b is wrong", "write c: d")))
