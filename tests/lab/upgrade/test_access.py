@@ -1,0 +1,113 @@
+"""Sites, devices and suggested rules work while hosts have different versions, and no restriction is lost."""
+
+import os
+import signal
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+from tests.earlier import unpack
+from tests.lab.conftest import lab_name
+from tests.lab.devices.laptop import Laptop, plait
+from tests.lab.forward.laptop import PLAIT, site_of
+from tests.lab.https.stage import Stage
+from tests.lab.upgrade.test_rolling import PATIENCE_S, THIS
+from tests.support.daemons.pebble import Pebble
+
+from plait import own_modules
+from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
+from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def lab():
+    with Lab.up(lab_name(), hosts=2, store="etcd", provider=True, encryption=True) as lab:
+        yield lab
+
+
+@pytest.fixture
+def ca(lab):
+    with Pebble(lab).running() as ca:
+        yield ca
+
+
+@contextmanager
+def programs_of(version):
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setenv("PYTHONPATH", str(version))
+        yield
+
+
+def start_agent(lab, name, version):
+    with programs_of(version):
+        lab.host(name).start_agent(docker=True, reach="watch,gossip", lease_ttl_s=60, dns_upstreams=FAR_V4)
+
+
+def test_sites_and_devices_work_through_an_upgrade_and_back(lab, ca, tmp_path):
+    released = unpack("d4fc2bff", tmp_path)
+    for name in lab.hosts:
+        start_agent(lab, name, released)
+    lab.wait_ready(*lab.hosts, timeout_s=PATIENCE_S)
+    with programs_of(released):
+        plait(lab, "host-uplink enable")
+        stage = Stage(lab, ca)
+        site, web = stage.name(), stage.network(hosts=("h1", "h2"))
+        stage.run(web, "app", f"plait.http={site}")
+        ana = Laptop(lab).up(plait(lab, f"device add ana --network {web} --host h1").stdout)
+
+    def check_service():
+        for proxy in (stage.h1, stage.h2):
+            stage.browser.soon(site, proxy)
+        wait_until(lambda: ana.run("curl -sm 2 http://app || true"), "ana is served", timeout_s=PATIENCE_S)
+
+    def switch(name, version):
+        lab.host(name).kill_agent(signal.SIGTERM)
+        start_agent(lab, name, version)
+        lab.wait_ready(name, timeout_s=PATIENCE_S)
+        check_service()
+
+    def statuses(name):
+        return [stage.browser.request(name, proxy).status for proxy in (stage.h1, stage.h2)]
+
+    check_service()
+    switch("h1", THIS)
+    assert ca.issued() == 2
+    for version in (THIS, released):
+        with programs_of(version):
+            plait(lab, f"status --wait {PATIENCE_S}")
+            plait(lab, "why ana app --port 80")
+            assert site in plait(lab, "http list").stdout
+    rules = plait(lab, "suggest --for 1s").stdout
+    assert "the DNS lookups on hosts with an older agent" in rules
+    assert "group: plait-proxy" in rules
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(own_modules, "_ROOT", released)
+        with site_of(lab, tmp_path) as older_api:
+            command = "ip", "netns", "exec", lab.host("h1").namespace, *PLAIT, "suggest", "--for=1s"
+            done = subprocess.run(
+                command, env=os.environ | older_api.laptop(), capture_output=True, text=True
+            )
+    assert done.returncode == 0, done.stderr
+    assert "the server records no DNS lookups" in done.stderr
+
+    # The older proxy would serve a restricted site to everybody, so neither host declares one.
+    private = {host: stage.name() for host in lab.hosts}
+    for host, name in private.items():
+        stage.run(web, f"private-{host}", f"plait.http={name}", "plait.http.allow=192.0.2.1", host=host)
+        stage.wait_for_problem(f"host {host}: containers: container 'private-{host}'")
+    assert plait(lab, "http list -q").stdout.split() == [site]
+    with programs_of(released):
+        assert "private-h1" in plait(lab, "status", status=3).stdout
+
+    switch("h2", THIS)
+    for name in private.values():
+        wait_until(lambda name=name: statuses(name) == [403, 403], f"{name} is restricted", timeout_s=90)
+
+    # The upgrade's steps require this, because the older agent ends at a restricted site's record.
+    for host, engine in stage.engines.items():
+        engine.docker("rm", "--force", f"private-{host}")
+    wait_until(lambda: plait(lab, "http list -q").stdout.split() == [site], "they are removed", timeout_s=60)
+    switch("h1", released)
