@@ -157,7 +157,7 @@ speakers:
 
 # Sites with a current Caddy.
 proxies:
-	@scripts/setup $(LAB_TESTS) docker https
+	@scripts/setup $(LAB_TESTS) docker https dbus-daemon:dbus-daemon
 	@$(AS_ROOT) scripts/proxies $(PYTEST_ARGS)
 
 # Open vSwitch's kernel datapath, in User Mode Linux (TESTS="tests/lab/policy -x": some).
@@ -222,7 +222,7 @@ chains:
 
 # Upgrade three hosts from a release and roll back, under traffic (FROM=a commit).
 upgrade:
-	@scripts/setup $(LAB_TESTS) bgp git:git
+	@scripts/setup $(LAB_TESTS) bgp docker https git:git
 	$(AS_ROOT) env $(IN_MEMORY) $(if $(FROM),PLAIT_UPGRADE_FROM=$(FROM)) $(PYTEST) --slow -rfEsP tests/lab/upgrade \
 		$(PYTEST_ARGS)
 

@@ -22,6 +22,7 @@ from plait.intent import audit
 from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.entities import Problem
 from plait.net.namespaces import inside
 from plait.store import keys
 
@@ -81,10 +82,12 @@ class Stage:
             server.server_close()
             thread.join()
 
+    def verdict(self) -> tuple[Problem, ...]:
+        return self.lab.frontend.run(lambda intent: overview(intent.store)).verdict
+
     def problems(self) -> str:
         """Return the verdict of `plait status`, a line for each problem."""
-        seen = self.lab.frontend.run(lambda intent: overview(intent.store))
-        return "\n".join(f"{each.kind} {each.name}: {each.text}" for each in seen.verdict)
+        return "\n".join(f"{each.kind} {each.name}: {each.text}" for each in self.verdict())
 
     def wait_for_problem(self, *words: str) -> None:
         wait_until(lambda: all(each in self.problems() for each in words), f"status has {words}", every_s=0.2)
@@ -106,7 +109,8 @@ class Stage:
         assert self.lab.frontend.run(lambda intent: audit(intent.store)) == []
         known = (*self.ca.records, *self.unknown_names)
         # Go's resolver tries the search domains of this machine, too.
-        assert [each for each in self.ca.asked if not each.startswith(known)] == []
+        unexpected = [name for name in self.ca.asked if not name.startswith(known)]
+        assert not unexpected, unexpected
         self.wait_until_well()
 
     def _objects(self) -> list[int]:
