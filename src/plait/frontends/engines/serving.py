@@ -30,6 +30,7 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import fault_kinds
+from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
@@ -214,9 +215,9 @@ class ServiceReconciler(Part):
                     await self._settle(service)
                     retry.succeeded()
                     faults.clear(f"settling {service}")
-                except (IntentError, StoreError) as error:
+                except (IntentError, Invalid, StoreError) as error:
                     log.log(retry.level, "service can't be settled, trying again", reason=str(error))
-                    if isinstance(error, IntentError) and not isinstance(error, Stale):
+                    if not isinstance(error, StoreError | Stale):
                         fault = fault_kinds.SERVICE_UNSETTLED.quoting(
                             error, after="a service does not follow its labels, "
                         )
