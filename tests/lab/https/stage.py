@@ -1,6 +1,7 @@
 """The hosts, proxies and clients of the tests of HTTPS, and an application that reports its requests."""
 
 import json
+import re
 import socket
 import ssl
 import threading
@@ -27,6 +28,8 @@ from plait.net.namespaces import inside
 from plait.store import keys
 
 _numbers = count(1)
+_LOOP_PROBE = re.compile(r"[0-9a-f]{32}\.test")
+"""The query by which each host's resolver checks its upstream servers from time to time."""
 
 
 class Stage:
@@ -109,7 +112,9 @@ class Stage:
         assert self.lab.frontend.run(lambda intent: audit(intent.store)) == []
         known = (*self.ca.records, *self.unknown_names)
         # Go's resolver tries the search domains of this machine, too.
-        unexpected = [name for name in self.ca.asked if not name.startswith(known)]
+        unexpected = [
+            name for name in self.ca.asked if not (name.startswith(known) or _LOOP_PROBE.fullmatch(name))
+        ]
         assert not unexpected, unexpected
         self.wait_until_well()
 
