@@ -169,6 +169,31 @@ def test_while_the_agent_is_away_containers_run_on_and_new_ones_wait_for_it(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_dockerd_new", [False, True])
+def test_a_new_agent_starts_the_container_that_docker_has_given_up(
+    lab: Lab, engines: Engines, network: MakeNetwork, is_dockerd_new: bool
+) -> None:
+    web, h3 = network(), engines["h3"]
+    other = start(engines["h2"], web, "other")
+    for name in ("given-up", "stopped"):
+        start(h3, web, name, "--restart=unless-stopped")
+        h3.docker("stop", name)
+    h3.host.kill_agent(signal.SIGTERM)
+    try:
+        if is_dockerd_new:
+            h3.kill_dockerd()
+            h3.start_dockerd(WITHOUT_BRIDGE)
+        with pytest.raises(CommandError, match=r"plait\.sock|not found"):
+            h3.docker("start", "given-up", timeout_s=120)
+    finally:
+        h3.host.start_agent(docker=True)
+    wait_until(lambda: "given-up" in h3.docker("ps"), "the container runs", timeout_s=60, every_s=0.5)
+    assert "1 packets received" in h3.docker("exec", "given-up", "ping", "-c", "1", other)
+    wait_until(lambda: problems(lab, "h3") == "ok", "no container has a problem")
+    assert "stopped" not in h3.docker("ps")
+
+
+@pytest.mark.slow
 @needs_store("an address that the host does not hold")
 def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
     lab: Lab, engines: Engines, network: MakeNetwork

@@ -3,7 +3,8 @@
 Docker restarts a container that has ended, but gives up after one refused start, and sends no event. So such
 a container is a problem in the status until it runs or is removed. If it lacked only the store, for an
 address that the host does not hold, the agent starts it when the store is back. After a crash, its own former
-endpoint may still have its address or published port; the agent starts it once leftovers are removed.
+endpoint may still have its address or published port; the agent starts it once leftovers are removed. Docker
+also gives up when the agent is down for 15 s, so a new agent starts those containers, too.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.frontends.docker.endpoints import DockerEndpoints
 from plait.frontends.docker.engine import Container, DockerEngine
+from plait.frontends.docker.protocol import SOCKET
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.http import HttpError
 from plait.intent import Full, Taken
@@ -27,6 +29,8 @@ log = structlog.get_logger("plait.docker")
 PROMISE = "Plait starts it when the store is back, if it is to restart"
 """Ends the reason of a start that was refused for want of the store."""
 _AFTER_LEFTOVERS = "Plait tries again when it has removed leftover endpoints, if it is to restart"
+_WITHOUT_AGENT = (f"/{SOCKET}: connect: ", 'plugin "plait" not found')
+"""Docker's own errors for a plugin that it has used before, and for one that it has not."""
 _NOTES, _SOURCE = "refusals", "start"
 _REMEMBERED = 64
 
@@ -80,7 +84,9 @@ class RefusedContainers:
         error = (
             container.state.error if container and container.restarts and not container.state.running else ""
         )
-        reason = next((reason for reason in (*self._reasons, PROMISE) if reason in error), None)
+        lacked_agent = any(text in error for text in _WITHOUT_AGENT)
+        refusals = (reason for reason in (*self._reasons, PROMISE) if reason in error)
+        reason = "the agent was down" if lacked_agent else next(refusals, None)
         if container is None or reason is None:
             self._refused.discard(id)
             self._reconciler.report(id, _SOURCE, ())
@@ -91,7 +97,7 @@ class RefusedContainers:
         )
         # Another refusal replaces the container's error.
         with suppress(StoreError, HttpError):
-            if _AFTER_LEFTOVERS in error and not self._endpoints.may_have_leftovers:
+            if lacked_agent or (_AFTER_LEFTOVERS in error and not self._endpoints.may_have_leftovers):
                 await self._start(container)
             elif PROMISE in error:
                 await self._site.store.get([keys.host(self._site.config.host)])
