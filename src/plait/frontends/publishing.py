@@ -90,7 +90,7 @@ async def leads_out(site: Site, project: str, network: str, external: str | None
 
     Raises StoreError.
     """
-    if await is_routed_out(site, project, network, external):
+    if await has_router_egress(site, project, network, external):
         return True
     with suppress(NotFound):
         view = await load(site.nearest(project, network).store, project, network)
@@ -98,7 +98,7 @@ async def leads_out(site: Site, project: str, network: str, external: str | None
     return False
 
 
-async def is_routed_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
+async def has_router_egress(site: Site, project: str, network: str, external: str | None = None) -> bool:
     """Whether a router gives a network (an id) egress. Raises StoreError."""
     with suppress(IntentError):
         await outside_of(site, project, network, external)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from plait.frontends.docker.protocol import PoolRequest
-from plait.frontends.docker.swarm import SwarmPools, called, is_swarm_s, note
+from plait.frontends.docker.swarm import SwarmPools, called, is_swarm_pool, note
 from plait.intent import Full, Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import checks
@@ -78,7 +78,7 @@ async def test_chosen_pools_are_different_and_leave_nothing() -> None:
         pools.append((await swarm.pool(PoolRequest())).id)
         await swarm.request(pools[-1], "")
     assert len(set(pools)) == 20
-    assert all(map(is_swarm_s, pools))
+    assert all(map(is_swarm_pool, pools))
     for pool in pools:
         await swarm.release_pool(pool)
     assert (await store.snapshot("")).items == {}

@@ -91,12 +91,12 @@ class ContainerFollower:
         """Until cancelled."""
         await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._listen())
+            group.create_task(self._read_events())
             group.create_task(self._follow_services())
             group.create_task(self._service_labels.run())
             group.create_task(self._retry_failed())
             for queue in self._to_inspect:
-                group.create_task(self._inspect(queue))
+                group.create_task(self._inspect_queued(queue))
 
     async def note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""
@@ -104,7 +104,7 @@ class ContainerFollower:
         for id in self._failed:
             self._inspect_later(id)
 
-    async def _listen(self) -> None:
+    async def _read_events(self) -> None:
         """For ever: read Docker's events and note the containers to inspect."""
         async for retry in Retry():
             try:
@@ -116,7 +116,7 @@ class ContainerFollower:
                             self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
                         elif event.container is not None:
-                            await self._changed(event.container, event)
+                            await self._on_event(event.container, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
                         elif event.kind == "service":
@@ -149,7 +149,7 @@ class ContainerFollower:
         except StoreError:
             self._service_labels.write_later()
 
-    async def _changed(self, id: str, event: DockerEvent) -> None:
+    async def _on_event(self, id: str, event: DockerEvent) -> None:
         if event.kind == "network" and id not in self._started:
             return  # The event of its start follows, or that of its end has come.
         if event.action in ("start", "die", "destroy"):
@@ -187,18 +187,18 @@ class ContainerFollower:
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when labels of services have changed."""
         async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
-            async for each in events:
-                if isinstance(each, Changes):
+            async for event in events:
+                if isinstance(event, Changes):
                     for id in [id for id, task in self._running.items() if SERVICE_ID in task.labels]:
                         self._inspect_later(id)
 
-    async def _inspect(self, queue: asyncio.Queue[str]) -> None:
+    async def _inspect_queued(self, queue: asyncio.Queue[str]) -> None:
         """For ever: inspect one container after the other; several events may lead to one inspection."""
         retry = Retry()
         while True:
             self._queued.remove(id := await queue.get())
             try:
-                await self._follow(id)
+                await self._sync_container(id)
                 retry.succeeded()
             except StoreError:
                 self._inspect_later(id)
@@ -212,8 +212,8 @@ class ContainerFollower:
             f"container {id[:12]} can't be inspected ({' '.join(str(error).split())}), so its names and "
             f"labels are not applied: check that 'docker inspect {id[:12]}' works"
         )
-        # Without a connection to Docker, `_listen` reports the outage, and inspects all containers after it.
-        self._note(id, *([problem] if self._starting.has_started else ()))
+        # Without Docker, `_read_events` reports the outage, and inspects all containers after it.
+        self._report_problems(id, *([problem] if self._starting.has_started else ()))
 
     def _inspect_later(self, id: str) -> None:
         """Queue a container for inspection, always by the same task, so that inspections never overlap."""
@@ -229,7 +229,9 @@ class ContainerFollower:
         await self._write_service_labels()
         self._networks.know(await self._engine.networks())
         known = set(self._networks.names.values())
-        containers = [await self._engine.container(each.id) for each in await self._engine.containers()]
+        containers = [
+            await self._engine.container(container.id) for container in await self._engine.containers()
+        ]
         network_of = {docker.id: docker.network for docker in dockers}
         living = {
             key_of(network_of[joined.network_id], joined.mac_address.lower())
@@ -262,14 +264,16 @@ class ContainerFollower:
         # Guests first: without them, their owners' ports would leave their services.
         for container in filter(None, containers):
             await self._note_guest(container.id, container)
-        self._started = {each.id for each in containers if each is not None and each.state.running}
+        self._started = {
+            container.id for container in containers if container is not None and container.state.running
+        }
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in self._started.union(recorded, self._running, self._guests):
             self._inspect_later(id)
 
     # -- one container
 
-    async def _follow(self, id: str) -> None:
+    async def _sync_container(self, id: str) -> None:
         """Inspect a container, and apply what has changed. Raises StoreError, and as `DockerEngine`."""
         container = await self._engine.container(id)
         before = self._running.pop(id, None)
@@ -280,18 +284,23 @@ class ContainerFollower:
             self._starting.forget(id)
         if await self._note_guest(id, container) or container is None or not container.state.running:
             self._reconciler.forget(id)
-            self._note(id)
+            self._report_problems(id)
             return
         if (of_service := await self._service_labels.of(container.labels)) is None:
             # A new one is closed meanwhile; one that runs stays as it is.
             reason = "no manager of its swarm could read its service's labels yet"
-            self._note(id, f"container {container.title!r} waits: {reason}")
+            self._report_problems(id, f"container {container.title!r} waits: {reason}")
             return
-        sharing = [(container, of_service), *((guest, {}) for of, guest in self._guests.values() if of == id)]
-        members = [member_of(each, further, self._readiness(each)) for each, further in sharing]
-        record, found = await self._describer.describe(container, members)
-        found += self._moved.problems(container.labels)
-        problems = [each if isinstance(each, Fault) else problem_of(members[0], each) for each in found]
+        sharing = [
+            (container, of_service),
+            *((guest, {}) for owner, guest in self._guests.values() if owner == id),
+        ]
+        members = [
+            member_of(inspected, further, self._readiness(inspected)) for inspected, further in sharing
+        ]
+        record, described = await self._describer.describe(container, members)
+        described += self._moved.problems(container.labels)
+        problems = [each if isinstance(each, Fault) else problem_of(members[0], each) for each in described]
         if not record.endpoints:
             self._reconciler.forget(id)
         elif record != self._reconciler.containers.get(id) or container != before:
@@ -300,12 +309,12 @@ class ContainerFollower:
         with suppress(NotFound):
             await self._dns_servers.follow(container.title, container.dns, list(ports))
         if not problems and await self._describer.is_outside(container):
-            for member, (each, further) in zip(members, sharing, strict=True):
-                if ours := [name for name in (*each.labels, *further) if name in labels.ALL]:
+            for member, (inspected, further) in zip(members, sharing, strict=True):
+                if ours := [name for name in (*inspected.labels, *further) if name in labels.ALL]:
                     problems.append(
                         problem_of(member, f"is in no network of Plait's, so label {ours[0]} has no effect")
                     )
-        self._note(id, *problems)
+        self._report_problems(id, *problems)
 
     async def _note_guest(self, id: str, container: Container | None) -> bool:
         """Return whether a container is a guest; if it has or had labels, have its owner inspected."""
@@ -326,7 +335,7 @@ class ContainerFollower:
             self._inspect_later(before[0])
         return is_guest
 
-    def _note(self, container: str, *problems: Fault | str) -> None:
+    def _report_problems(self, container: str, *problems: Fault | str) -> None:
         """Show in the host's status what a container asks for and does not have."""
         self._reconciler.report(container, "Docker", problems)
         if not problems:

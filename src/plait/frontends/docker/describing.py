@@ -15,7 +15,7 @@ from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
 from plait.frontends.engines.labels import ContainerSettings
-from plait.frontends.publishing import is_routed_out
+from plait.frontends.publishing import has_router_egress
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
@@ -66,7 +66,9 @@ class Describer:
             elif docker.has_docker_gateway and not with_gateway:
                 foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
-                has_egress = await is_routed_out(self.site, docker.project, docker.network, docker.external)
+                has_egress = await has_router_egress(
+                    self.site, docker.project, docker.network, docker.external
+                )
                 (routed if has_egress and not docker.has_docker_gateway else others).append(
                     self._endpoint(container, joined, docker, port)
                 )

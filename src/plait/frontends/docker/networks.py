@@ -312,7 +312,7 @@ class DockerNetworks:
             await retract(self._site.intent(docker.project), docker)
             await give_up(self._site.intent(docker.project), docker.network)
 
-    async def lead_out(self, ids: AbstractSet[str | None]) -> bool:
+    async def any_has_egress(self, ids: AbstractSet[str | None]) -> bool:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""
         dockers = {docker.id: docker for docker in await self.all()} if ids else {}
         for id in ids:

@@ -51,12 +51,12 @@ from plait.frontends.docker.starting import (
     StartingContainers,
     other_networks,
 )
-from plait.frontends.docker.swarm import SwarmPools, is_swarm_s
+from plait.frontends.docker.swarm import SwarmPools, is_swarm_pool
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import common_groups, read_member
 from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import serving
-from plait.frontends.publishing import is_routed_out, leads_out
+from plait.frontends.publishing import has_router_egress, leads_out
 from plait.intent import IntentError
 from plait.intent.closing import closed_group
 from plait.model import checks
@@ -129,9 +129,9 @@ class DockerPlugin(Part):
     async def run(self) -> None:
         """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
         await self.endpoints.remember()
-        own = Path(self._site.config.docker_plugins) / SOCKET
+        socket = Path(self._site.config.docker_plugins) / SOCKET
         async with (
-            serving(own, self.answer),
+            serving(socket, self.answer),
             serving(swarm_socket(self._site.config), self.answer_swarm),
         ):
             await self.follow()
@@ -145,14 +145,14 @@ class DockerPlugin(Part):
 
     async def _keep_closed_groups(self) -> None:
         """Create the group that closes ports in each project with groups, before the store may be lost."""
-        own, changed = self._site.own, self._groups_changed
-        await own.replica.ready.wait()
+        own_ports, changed = self._site.own, self._groups_changed
+        await own_ports.replica.ready.wait()
         async for retry in Retry():
             changed.clear()
             with suppress(StoreError, IntentError):
                 for docker in await self.networks.all():
                     if self._reconciler.facts(docker.project, docker.network).groups:
-                        await own.ensure(docker.project, closed_group)
+                        await own_ports.ensure(docker.project, closed_group)
                 retry.succeeded()
                 await changed.wait()
 
@@ -217,7 +217,7 @@ class DockerPlugin(Part):
 
     async def _release_pool(self, request: PoolCall) -> Reply:
         pool = request.pool_id
-        if is_swarm_s(pool):
+        if is_swarm_pool(pool):
             await self.swarm.release_pool(pool)
         else:
             self.networks.release_pool(pool)
@@ -226,7 +226,7 @@ class DockerPlugin(Part):
     async def _request_address(self, request: AddressRequest) -> Reply:
         if request.mac is not None:
             return {"Address": await self.endpoints.reserve(request.pool_id, request.address, request.mac)}
-        if is_swarm_s(request.pool_id) and not request.is_for_gateway:
+        if is_swarm_pool(request.pool_id) and not request.is_for_gateway:
             if not request.address:  # Else the swarm repeats what it was given: its labels are in the store.
                 await self.service_labels.write_for_task()
             return {"Address": await self.swarm.request(request.pool_id, request.address)}
@@ -236,7 +236,7 @@ class DockerPlugin(Part):
         return {"Address": f"{gateway}/{prefix.prefixlen}"}
 
     async def _release_address(self, request: PoolCall) -> Reply:
-        if is_swarm_s(request.pool_id):
+        if is_swarm_pool(request.pool_id):
             await self.swarm.release(request.pool_id, request.address)
         else:
             await self.endpoints.release(request.pool_id, request.address)
@@ -262,7 +262,7 @@ class DockerPlugin(Part):
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
         facts = self._reconciler.facts(docker.project, docker.network)
-        has_egress = not docker.has_docker_gateway and await self._may_be_way_out(docker, publishes=True)
+        has_egress = not docker.has_docker_gateway and await self._may_be_egress(docker, publishes=True)
         starting = await self._starting.candidates(
             docker.id, request.sandbox_key, self.networks.names, facts, by_networks=not has_egress
         )
@@ -278,10 +278,10 @@ class DockerPlugin(Part):
         routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
         publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
-        may_be_way_out = (
-            has_egress or docker.has_docker_gateway or await self._may_be_way_out(docker, publishes=publishes)
+        may_be_egress = (
+            has_egress or docker.has_docker_gateway or await self._may_be_egress(docker, publishes=publishes)
         )
-        lacks_egress = not may_be_way_out and await self.networks.lead_out(others)
+        lacks_egress = not may_be_egress and await self.networks.any_has_egress(others)
         routes += tuple(await self.endpoints.route_to_resolver(attached, lacks_egress=lacks_egress))
         if lacks_egress or docker.has_docker_gateway:
             # Docker has containers leave by the network whose name sorts first, if it has a gateway.
@@ -292,8 +292,8 @@ class DockerPlugin(Part):
         return {
             "InterfaceName": {"SrcName": interface, "DstPrefix": "eth"},
             # An internal network has a gateway, too, because DNS queries pass through it.
-            "Gateway": next((each for each in gateways if ":" not in each), ""),
-            "GatewayIPv6": next((each for each in gateways if ":" in each), ""),
+            "Gateway": next((gateway for gateway in gateways if ":" not in gateway), ""),
+            "GatewayIPv6": next((gateway for gateway in gateways if ":" in gateway), ""),
             "StaticRoutes": [
                 {"Destination": route.destination, "RouteType": _VIA, "NextHop": route.gateway}
                 for route in routes
@@ -310,7 +310,7 @@ class DockerPlugin(Part):
         While Docker itself starts, it starts only containers that have run before. If one of them had a
         filter, the project has a group.
         """
-        own, facts = self._site.own, partial(self._reconciler.facts, docker.project, docker.network)
+        own_ports, facts = self._site.own, partial(self._reconciler.facts, docker.project, docker.network)
         if docker.id in self.networks.mislabelled:
             return None
         if starting is None:
@@ -323,16 +323,16 @@ class DockerPlugin(Part):
             candidates.append((member, labels.workload_of(listed.labels or {}, listed.title)))
         if (
             len(domains := {member.settings.domains for member, _ in candidates}) == 1
-            and not own.replica.outage
+            and not own_ports.replica.outage
         ):
             with suppress(IntentError, Invalid, StoreError):
-                await own.ensure(docker.project, partial(groups_for, destinations=domains.pop()))
-        await own.loaded()
+                await own_ports.ensure(docker.project, partial(groups_for, destinations=domains.pop()))
+        await own_ports.loaded()
         return common_groups(candidates, facts())
 
-    async def _may_be_way_out(self, docker: DockerNetwork, *, publishes: bool) -> bool:
+    async def _may_be_egress(self, docker: DockerNetwork, *, publishes: bool) -> bool:
         """Whether a container may leave by this network. A physical gateway publishes no ports."""
-        leads = is_routed_out if publishes else leads_out
+        leads = has_router_egress if publishes else leads_out
         return await leads(self._site, docker.project, docker.network, docker.external)
 
     async def _publish(self, request: EndpointRequest) -> Reply:

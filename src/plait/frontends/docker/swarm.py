@@ -51,7 +51,7 @@ SERVICE = SWARM_SERVICE
 _ADDRESS_REQUESTS = 7
 
 
-def is_swarm_s(pool: str) -> bool:
+def is_swarm_pool(pool: str) -> bool:
     """Whether a pool's id is that of a manager's pool."""
     return pool.startswith(networks.OF_SWARM)
 

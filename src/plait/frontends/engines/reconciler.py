@@ -73,7 +73,9 @@ class ContainerReconciler(Part):
         self._site = site
         self._own = site.own
         self._records = site.own.records
-        self._tracked = {id: _Tracked(each) for id, each in self._records.notes(_NOTES, Container).items()}
+        self._tracked = {
+            id: _Tracked(container) for id, container in self._records.notes(_NOTES, Container).items()
+        }
         self._problems: dict[tuple[str, str], list[Fault | str]] = {}
         """By a container's id and the step that has found them."""
         self._due: dict[str, None] = {}
@@ -94,14 +96,14 @@ class ContainerReconciler(Part):
 
     async def put(self, container: Container) -> Refusals:
         """Replace a container's record, and apply it in the replica. Return the refusals there."""
-        tracked = self._set(container)
+        tracked = self._track(container)
         refusals = await self._apply(tracked, may_rename=True)
         self._reconcile_later(container.id)
         return refusals
 
     def put_later(self, container: Container) -> None:
         """Replace a container's record, and apply it soon."""
-        self._set(container)
+        self._track(container)
         self._reconcile_later(container.id)
 
     def forget(self, id: str) -> None:
@@ -118,7 +120,7 @@ class ContainerReconciler(Part):
         for container in self.containers.values():
             others = tuple(endpoint for endpoint in container.endpoints if endpoint.port != port)
             if others != container.endpoints and others:
-                self._set(replace(container, endpoints=others))
+                self._track(replace(container, endpoints=others))
             elif others != container.endpoints:
                 self.forget(container.id)
 
@@ -131,14 +133,14 @@ class ContainerReconciler(Part):
             self._problems[id, source] = list(problems)
         else:
             del self._problems[id, source]
-        present = [problem for found in self._problems.values() for problem in found]
+        present = [problem for problems in self._problems.values() for problem in problems]
         self._site.engine.components.set_problems(_COMPONENT, present)
 
     def lacks_services(self, id: str) -> bool:
         """Whether a container's labels name a service that only the store can create."""
         return id in self._tracked and bool(self._tracked[id].unknown)
 
-    def _set(self, container: Container) -> _Tracked:
+    def _track(self, container: Container) -> _Tracked:
         if container.namespace and container.id not in self._tracked:
             self.has_new_namespace.set()
         tracked = self._tracked.setdefault(container.id, _Tracked(container))
@@ -147,7 +149,7 @@ class ContainerReconciler(Part):
         return tracked
 
     def _warn_if_partly_filtered(self, container: Container) -> None:
-        ports = filter(None, (self._records.port(each.port) for each in container.endpoints))
+        ports = filter(None, (self._records.port(endpoint.port) for endpoint in container.endpoints))
         faults = [
             fault_kinds.PARTLY_FILTERED(
                 container=port.container_name or port.name,
@@ -164,12 +166,16 @@ class ContainerReconciler(Part):
         async with tracked.applying:
             container, refusals = tracked.container, Refusals()
             owner = container.members[0]
-            present = tuple(each for each in container.endpoints if self._records.port(each.port))
-            networks = {each.network: self.facts(each.project, each.network) for each in present}
+            present = tuple(endpoint for endpoint in container.endpoints if self._records.port(endpoint.port))
+            networks = {
+                endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present
+            }
             wanted = plan(replace(container, endpoints=present), networks)
             problems = list(wanted.problems)
             if container.id in self._tracked:
-                warnings = (each for member in container.members for each in labels.warnings(member.settings))
+                warnings = (
+                    warning for member in container.members for warning in labels.warnings(member.settings)
+                )
                 self._site.engine.faults.set(f"labels of {container.id}", *warnings)
             for endpoint in set(container.endpoints).difference(present):
                 if not container.namespace:
@@ -180,9 +186,9 @@ class ContainerReconciler(Part):
                 )
             for port in wanted.ports:
                 with refusals.noted(owner):
-                    if reason := await self._filter(port):
+                    if reason := await self._set_groups(port):
                         problems.append(problem_of(owner, f"is closed: {reason}"))
-                        closed = (replace(each, is_closed=True, published=()) for each in wanted.ports)
+                        closed = (replace(planned, is_closed=True, published=()) for planned in wanted.ports)
                         wanted = replace(wanted, ports=tuple(closed), backends=())
             for port in wanted.ports:
                 with refusals.noted(owner):
@@ -197,10 +203,10 @@ class ContainerReconciler(Part):
             tracked.plan = wanted
             if owner.swarm_service is None:
                 tracked.unknown = await backends.join_known_services(self._site, wanted)
-            self._conclude(tracked, container, "replica", [*problems, *refusals])
+            self._report_outcome(tracked, container, "replica", [*problems, *refusals])
             return refusals
 
-    async def _filter(self, wanted: PortPlan) -> str:
+    async def _set_groups(self, wanted: PortPlan) -> str:
         """Give a port its groups, or close it. Return the reason if the groups were refused."""
         port = port_of(self._site, wanted.endpoint)
         intent, reason = self._own.intent(port.project), ""
@@ -221,7 +227,7 @@ class ContainerReconciler(Part):
     async def _set_routes(self, wanted: PortPlan, before: ContainerPlan) -> None:
         """Let a port send from the prefixes of its labels, besides the address pairs of an operator."""
         port = port_of(self._site, wanted.endpoint)
-        former = {AddressPair(each) for plan in before.ports for each in plan.routes}
+        former = {AddressPair(prefix) for plan in before.ports for prefix in plan.routes}
         pairs = set(port.address_pairs) - former | set(map(AddressPair, wanted.routes))
         if pairs != set(port.address_pairs):
             ordered = tuple(sorted(pairs, key=lambda each: each.prefix))
@@ -281,10 +287,12 @@ class ContainerReconciler(Part):
                 await stored.write(owner, wanted)
                 await self._own.replica.complete()
                 self._records.settle(pending)
-            self._conclude(tracked, container, "store", stored.refusals)
+            self._report_outcome(tracked, container, "store", stored.refusals)
             return stored.refusals
 
-    def _conclude(self, tracked: _Tracked, applied: Container, step: str, problems: Collection[str]) -> None:
+    def _report_outcome(
+        self, tracked: _Tracked, applied: Container, step: str, problems: Collection[str]
+    ) -> None:
         """Report the outcome of a step, unless the container has changed or ended meanwhile."""
         if self._tracked.get(applied.id) is tracked and tracked.container == applied:
             self.report(applied.id, step, problems)
@@ -300,7 +308,7 @@ class ContainerReconciler(Part):
             self._reconcile_later(id)
         async with asyncio.TaskGroup() as group:
             for _ in range(_AT_ONCE):
-                group.create_task(self._work())
+                group.create_task(self._reconcile_due())
             retry = Retry()
             while await self._has_failed.wait():
                 await retry.pause()
@@ -308,7 +316,7 @@ class ContainerReconciler(Part):
                 while self._failed:
                     self._reconcile_later(self._failed.pop())
 
-    async def _work(self) -> None:
+    async def _reconcile_due(self) -> None:
         while await self._is_due.wait():
             id = next(
                 (id for id in self._due if id not in self._tracked or not self._tracked[id].storing.locked()),
@@ -331,7 +339,9 @@ class ContainerReconciler(Part):
             await self.store(container.id)
         except (StoreError, OSError, HttpError, DecodeError):
             waits = (f"waits for the store, which has to create service {name!r}" for name in tracked.unknown)
-            self._conclude(tracked, container, "store", {problem_of(container.members[0], t) for t in waits})
+            self._report_outcome(
+                tracked, container, "store", {problem_of(container.members[0], t) for t in waits}
+            )
             self._retry_later(container.id)
 
     def _reconcile_later(self, id: str) -> None:
