@@ -187,6 +187,8 @@ class ReplicaRecords(MemoryStore):
             port = self.port(thing.port or "") if isinstance(thing, Publication) else thing
             if thing is None or (isinstance(port, Port) and not scope.is_attached(port)):
                 continue
+            if isinstance(port, Port) and port.is_of_device:
+                continue  # An operator has created it, and may have deleted it since.
             if port is not None and belongs_to(self.host, thing):
                 pending = replace(self.pending.get(key, Pending(None)), value=encode(thing), is_new=True)
                 entries.append(self._set_pending(key, pending))
