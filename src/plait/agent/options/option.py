@@ -179,7 +179,7 @@ def refuse_unknown(found: Mapping[str, Any], options: Collection[str], file: Pat
             raise ConfigError(
                 f"{file} has a table [{name}]", "options belong at the top level, so remove that line"
             )
-        raise ConfigError(f"unknown option {name!r} in {file}{_suggestion(name, options)}")
+        raise ConfigError(f"unknown option {name!r} in {file}", _suggestion(name, options))
 
 
 def _from_environment(
@@ -207,7 +207,7 @@ def _closest_name(name: str, known: Collection[str], cutoff: float) -> str | Non
 
 def _suggestion(name: str, options: Collection[str]) -> str:
     near = _closest_name(name.replace("-", "_"), options, 0.6)
-    return f": did you mean {near!r}?" if near else f": options are {', '.join(options)}"
+    return f"did you mean {near!r}?" if near else f"options are {', '.join(options)}"
 
 
 def _with_defaults(
