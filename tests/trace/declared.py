@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from plait.flows.flow import Flow
-from plait.flows.pipeline import DECLARATIONS, Table
+from plait.flows.pipeline import ASIDE, DECLARATIONS, Table
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.oxm import decode_match
 from plait.wire.openflow.parsed import Action, ApplyActions, Clone, Ct, GotoTable, Resubmit
@@ -22,7 +22,7 @@ def check(flow: Flow) -> None:
     if undeclared:
         raise Undeclared(f"{flow}: {declaration.table.name} does not match {', '.join(sorted(undeclared))}")
     for table in _leads_to(flow):
-        is_for_all = flow.table < table and table in (Table.OBSERVE, Table.SHARE)
+        is_for_all = flow.table < table and table in (Table.OBSERVE, *ASIDE)
         if table not in declaration.leads_to and not is_for_all:
             raise Undeclared(f"{flow}: {declaration.table.name} does not lead to table {table}")
 

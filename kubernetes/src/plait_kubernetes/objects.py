@@ -56,9 +56,19 @@ class Namespace(Object, frozen=True):
     is_namespaced: ClassVar[bool] = False
 
 
+class NodeAddress(_Part, frozen=True):
+    address: str
+
+
+class NodeStatus(_Part, frozen=True):
+    addresses: tuple[NodeAddress, ...] = ()
+
+
 class Node(Object, frozen=True):
     plural: ClassVar[str] = "nodes"
     is_namespaced: ClassVar[bool] = False
+
+    status: NodeStatus = NodeStatus()
 
 
 # -- Pods
@@ -188,19 +198,45 @@ class ServicePort(_Part, frozen=True):
     node_port: int = 0
 
 
+class ClientIpConfig(_Part, frozen=True):
+    timeout_seconds: int = 10800
+
+
+class AffinityConfig(_Part, frozen=True):
+    client_ip: ClientIpConfig = msgspec.field(default=ClientIpConfig(), name="clientIP")
+
+
 class ServiceSpec(_Part, frozen=True):
     type: str = "ClusterIP"
     ports: tuple[ServicePort, ...] = ()
     cluster_ips: tuple[str, ...] = msgspec.field(default=(), name="clusterIPs")
     external_ips: tuple[str, ...] = msgspec.field(default=(), name="externalIPs")
     session_affinity: str = "None"
+    session_affinity_config: AffinityConfig = AffinityConfig()
     internal_traffic_policy: str = "Cluster"
+    external_traffic_policy: str = "Cluster"
+    health_check_node_port: int = 0
+    load_balancer_source_ranges: tuple[str, ...] = ()
+
+
+class Ingress(_Part, frozen=True):
+    ip: str = ""
+    ip_mode: str = "VIP"
+
+
+class LoadBalancerStatus(_Part, frozen=True):
+    ingress: tuple[Ingress, ...] = ()
+
+
+class ServiceStatus(_Part, frozen=True):
+    load_balancer: LoadBalancerStatus = LoadBalancerStatus()
 
 
 class Service(Object, frozen=True):
     plural: ClassVar[str] = "services"
 
     spec: ServiceSpec = ServiceSpec()
+    status: ServiceStatus = ServiceStatus()
 
 
 class EndpointConditions(_Part, frozen=True):

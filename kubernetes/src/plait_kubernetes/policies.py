@@ -5,15 +5,16 @@
     a named port          ingress: a group for each number among the selected pods; egress: an address group
                           for each number among the peers
     a node                one more group, which admits the node to its own pods
+    an ipBlock            its prefixes, and the addresses in the pods' network of the nodes that it covers
 
 Plait's "one group that denies is enough, and any rule allows" is exactly the meaning of NetworkPolicies.
 Source: kubernetes.io/docs/concepts/services-networking/network-policies.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import collapse_addresses, ip_network
+from ipaddress import collapse_addresses, ip_address, ip_network
 from typing import Any, NamedTuple
 
 import msgspec
@@ -82,9 +83,14 @@ class Policies:
     refusals: list[Refusal] = field(default_factory=list)
 
 
-def compile_policies(cluster: Cluster, members: Iterable[Member], known_groups: Collection[str]) -> Policies:
-    """Return the groups of the members. `known_groups`: the names of those that `GROUP_LABEL` may select."""
-    return _Compiler(cluster, members, known_groups).run()
+def compile_policies(
+    cluster: Cluster, members: Iterable[Member], known_groups: Collection[str], nodes: Mapping[str, str] = {}
+) -> Policies:
+    """Return the groups of the members. `known_groups`: the names of those that `GROUP_LABEL` may select.
+
+    `nodes`: by the addresses of nodes, those from which they reach pods.
+    """
+    return _Compiler(cluster, members, known_groups, nodes).run()
 
 
 class _Alike(NamedTuple):
@@ -96,7 +102,14 @@ class _Alike(NamedTuple):
 
 
 class _Compiler:
-    def __init__(self, cluster: Cluster, members: Iterable[Member], known_groups: Collection[str]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        members: Iterable[Member],
+        known_groups: Collection[str],
+        nodes: Mapping[str, str],
+    ) -> None:
+        self._nodes = {ip_address(own): as_prefix(inside) for own, inside in nodes.items()}
         # A namespace must not pose as a security group.
         self._labels = {
             each.metadata.name: {
@@ -214,9 +227,10 @@ class _Compiler:
         home = policy.metadata.namespace
         name = _set_name(home, peers)
         if name not in self._result.addresses:
-            blocks = (str(prefix) for each in peers if each.ip_block for prefix in _without(each.ip_block))
+            blocks = [prefix for each in peers if each.ip_block for prefix in _without(each.ip_block)]
+            nodes = (inside for own, inside in self._nodes.items() if any(own in each for each in blocks))
             pods = (member for alike in self._selected(home, peers) for member in alike.members)
-            self._result.addresses[name] = _prefixes(pods).union(blocks)
+            self._result.addresses[name] = _prefixes(pods).union(map(str, blocks), nodes)
         yield traffic._replace(address_group=name)
 
     def _selected(self, home: str, peers: Sequence[Peer]) -> Iterator[_Alike]:

@@ -1,36 +1,44 @@
 """Services and their EndpointSlices as load balancers. Pure.
 
 Ready endpoints take new connections; without any, those that still serve while they terminate. All others are
-drained, so that their connections go on. Source: kubernetes.io/docs/reference/networking/virtual-ips.
+drained, also after they have left the Service, so that their connections go on. UDP has no end, so its
+clients move when their endpoint stops serving.
+Source: kubernetes.io/docs/reference/networking/virtual-ips.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.host_uplink import Listener, listen_addresses
 from plait.model.policy import Protocol
-from plait.model.services import Affinity, ServicePort
+from plait.model.services import MAX_AFFINITY_S, MAX_SLOTS, Affinity, Orchestration, ServicePort
 from plait_kubernetes import names, objects
 from plait_kubernetes.objects import Cluster, Endpoint, EndpointSlice, Ref, Refusal, Service
 
 _OWNER = "kubernetes.io/service-name"
 _OTHER_PROXY = "service.kubernetes.io/service-proxy-name"
+_EVERYBODY = ("0.0.0.0/0", "::/0")
+MAX_FORMER_ADDRESSES = 16
+"""The drained addresses that a Service keeps. Unlike the port of a pod, an address is never deleted."""
 
 
 class Balancer(NamedTuple):
-    """All that Plait has for one Service. `node_ports` are to be published on every host."""
+    """All that Plait has for one Service. `published`: its NodePorts, and those of a LoadBalancer."""
 
     source: Ref
     spec: ServiceSpec
     backends: frozenset[BackendSpec]
-    node_ports: frozenset[PortNumber]
+    published: frozenset[PortNumber]
 
 
 @dataclass
@@ -50,7 +58,8 @@ def compile_services(
     with_ports = {
         (each.metadata.namespace, each.metadata.name) for each in cluster.pods if not each.spec.host_network
     }
-    for service in cluster.services:
+    owners: dict[Listener, Ref] = {}
+    for service in sorted(cluster.services, key=lambda each: each.ref):
         own, spec = service.metadata, service.spec
         if spec.cluster_ips in ((), ("None",)) or _OTHER_PROXY in own.labels:
             continue
@@ -69,21 +78,78 @@ def compile_services(
             addresses=addresses,
             affinity=Affinity.CLIENT if spec.session_affinity == "ClientIP" else Affinity.NONE,
             is_local=spec.internal_traffic_policy == "Local",
+            orchestration=Orchestration(
+                affinity_s=min(spec.session_affinity_config.client_ip.timeout_seconds, MAX_AFFINITY_S),
+                prefers_local=spec.external_traffic_policy == "Local",
+                health_port=spec.health_check_node_port or None,
+            ),
         )
-        node_ports = frozenset(
+        published = frozenset(
             PortNumber(each.node_port, each.port, Protocol(each.protocol.lower()))
             for each in spec.ports
             if each.node_port
         )
-        result.by_name[wanted.name] = Balancer(service.ref, wanted, backends, node_ports)
+        try:
+            published |= _of_load_balancer(service, owners)
+        except Invalid as error:
+            result.refusals.append(Refusal(service.ref, f"its load balancer is closed, because {error}"))
+        result.by_name[wanted.name] = Balancer(service.ref, wanted, backends, published)
     return result
 
 
+def with_former(
+    wanted: frozenset[BackendSpec], stored: Iterable[BackendSpec], is_of_pods: Callable[[str], bool]
+) -> frozenset[BackendSpec]:
+    """Return the wanted backends and, drained, the stored ones that may still have connections."""
+    places = {(each.port, each.addresses) for each in wanted}
+    gone = (each for each in stored if (each.port, each.addresses) not in places)
+    latest_first = sorted(gone, key=lambda each: (each.is_draining, each.port or "", each.addresses))
+    former = [each for each in map(_without_udp, latest_first) if each.ports]
+    addresses = [each for each in former if not each.port and not any(map(is_of_pods, each.addresses))]
+    kept = [*(each for each in former if each.port), *addresses[:MAX_FORMER_ADDRESSES]]
+    return wanted.union(kept[: max(0, MAX_SLOTS - len(wanted))])
+
+
+def _without_udp(backend: BackendSpec) -> BackendSpec:
+    """Return a drained backend. Agents flush the UDP connections to a port that it no longer serves."""
+    ports = tuple(each for each in backend.ports or () if each.protocol is not Protocol.UDP)
+    return replace(backend, is_draining=True, ports=ports)
+
+
+def _of_load_balancer(service: Service, owners: dict[Listener, Ref]) -> set[PortNumber]:
+    """Return the ports at the addresses in a Service's status, and add them to `owners`. Raises Invalid."""
+    spec, ingress = service.spec, service.status.load_balancer.ingress
+    addresses = [each.ip for each in ingress if each.ip and each.ip_mode == "VIP"]
+    if spec.type != "LoadBalancer" or not addresses:
+        return set()
+    try:
+        clients = tuple(
+            str(ip_network(each.strip(), strict=False)) for each in spec.load_balancer_source_ranges
+        )
+    except ValueError as error:
+        raise Invalid(str(error), "write loadBalancerSourceRanges without leading zeros") from None
+    # Each address has its own published port, so that a new one cuts no connection to another.
+    numbers = [
+        PortNumber(
+            each.port,
+            each.port,
+            Protocol(each.protocol.lower()),
+            listen=listen_addresses([address]),
+            routed_from=clients or _EVERYBODY,
+        )
+        for address in addresses
+        for each in spec.ports
+    ]
+    listeners = [at for each in numbers for at in each.listeners]
+    if taken := next((each for each in listeners if each in owners), None):
+        raise Invalid(f"{owners[taken]} has port {taken}", "give one of them another address or port")
+    owners.update(dict.fromkeys(listeners, service.ref))
+    return set(numbers)
+
+
 def _left_out(service: Service) -> Iterator[str]:
-    if service.spec.type == "LoadBalancer":
-        yield "Plait serves no address of type LoadBalancer: send its clients to the NodePort"
     if service.spec.external_ips:
-        yield "Plait serves no externalIPs: send their clients to a NodePort"
+        yield "Plait serves no externalIPs: use a NodePort or a LoadBalancer"
 
 
 def _in_range(text: str, ranges: Sequence[str]) -> str:
@@ -133,15 +199,19 @@ def _backends(
         for place, found in endpoints.items()
         if any(each.conditions.serving and each.conditions.terminating for each in found)
     }
-    return frozenset(
-        BackendSpec(
+    serving = {place for place, found in endpoints.items() if any(each.conditions.serving for each in found)}
+    backends = {
+        place: BackendSpec(
             port=place.port,
             addresses=place.addresses,
             is_draining=place not in taking,
             ports=tuple(served[each.name] for each in service.spec.ports if each.name in served),
         )
         for place, served in ports.items()
-    )
+    }
+    for place in backends.keys() - taking - serving:
+        backends[place] = _without_udp(backends[place])
+    return frozenset(each for each in backends.values() if each.ports)
 
 
 def _place(

@@ -13,6 +13,7 @@ from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
+from plait.agent.host_uplink.health_ports import HealthPorts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part
@@ -102,6 +103,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     yield SwitchSockets(config.ovs_rundir, driver.appear_again)
     yield KernelPackets(engine)
     yield HostUplink(engine, config, on_addresses=driver.appear_again)
+    yield HealthPorts(engine)
     yield SmallMtus(
         engine, checks_routes=config.encryption is Encryption.OFF and config.ovsdb.startswith("unix:")
     )

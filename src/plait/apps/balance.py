@@ -1,7 +1,7 @@
 """A service in the flows of its clients' hosts: its address, and the choice of a backend.
 
 SERVICE        to the service's address --> its connection in the client's own zone --> BACKEND
-BACKEND        new --> a slot, by a hash of the connection (affinity: of the client) --> SLOT
+BACKEND        new --> a slot, by a hash of the connection (or see `affinity.py`) --> SLOT
 SLOT           its backend, if that takes new connections --> HAIRPIN; else another slot --> OTHER_BACKEND
 OTHER_BACKEND  a backend that takes new connections, as often as its weight demands
 HAIRPIN        the backend is the client itself --> its packet returns to it, from the service's address
@@ -34,6 +34,7 @@ from itertools import cycle
 from typing import Literal, NamedTuple, TypeVar
 
 from plait.apps import address_backends
+from plait.apps.affinity import ClientTable, client_table
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
 from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED, networks_of_clients
@@ -66,6 +67,7 @@ class _NumberedPort(NamedTuple):
 
     port: ServicePort
     number: int
+    clients: ClientTable = ClientTable()
 
 
 def service(lens: Lens, id: str) -> Iterator[Flow]:
@@ -88,8 +90,11 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
         return
     backends = lens.backends(id)
     here = [found for each in backends for found in _ofports(lens, service, each)]
-    allowed = [each for each in backends if not service.is_local or _is_here(lens, service, each)]
+    allowed = [each for each in backends if not service.is_local or is_here(lens, service, each)]
     taking = taking_of(lens, service, allowed)
+    ports = [
+        each._replace(clients=client_table(service, each.port, backends, side="inside")) for each in ports
+    ]
     is_certain = _is_certain(ports, backends)
     for address in service.ips:
         by_port = {each: dealt(backends, taking, address, each.port) for each in ports}
@@ -109,7 +114,8 @@ def _ofports(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[s
         yield from ((each, endpoint.ofport) for each in own if each is not None)
 
 
-def _is_here(lens: Lens, service: Service, backend: Backend) -> bool:
+def is_here(lens: Lens, service: Service, backend: Backend) -> bool:
+    """Whether a backend is an endpoint of this host, or the host itself."""
     is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
     return is_this_host or any(_ofports(lens, service, backend))
 
@@ -152,12 +158,14 @@ class Target(NamedTuple):
     key: str
     address: str
     port: int
+    slot: int
+    """Its first one."""
 
 
 def target_of(backend: Backend, address: str, port: ServicePort) -> Target | None:
     """Return None if the backend lacks the family of `address`, or does not serve the port."""
     own, number = backend.address(version_of(address)), backend.target(port)
-    return None if own is None or number is None else Target(backend.key, own, number)
+    return None if own is None or number is None else Target(backend.key, own, number, backend.slots[0])
 
 
 def dealt(
@@ -195,7 +203,7 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
     """Match packets from one network to the service's address."""
     here = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
     look_up = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
-    for port, number in ports:
+    for port, number, _ in ports:
         way = apply(SERVICE.set(number), look_up)
         asked = match(**here, **WHOLE, **at_port(port.protocol, "dst", port.number))
         yield flow(Table.SERVICE, 110, asked, way)
@@ -213,25 +221,32 @@ def _chosen(
     """A new connection's backend."""
     if not by_slot:
         return
-    port, number = numbered
+    port, number, clients = numbered
+
+    def to_backend(target: Target) -> bytes:
+        return _translated(target.address, target.port, port.number, clients.remember(target.slot))
+
+    yield from clients.flows(version_of(address))
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
     # A hash reads the source port, so the datapath has no cached flow for any new connection.
     only, *more = set(by_slot) - {None}
     choose = hashed(service, port, len(by_slot), basis=0) if more else LINK.set(by_slot.index(only))
-    new = instructions(apply(choose), goto(Table.SLOT))
+    new = instructions(apply(choose, clients.recall()), goto(Table.SLOT))
     yield flow(Table.BACKEND, NEW_PRIORITY, match(**ip, **NEW, **SERVICE.is_(number)), new)
     for slot, target in enumerate(by_slot):
         if target is not None:
             of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-            yield flow(Table.SLOT, 100, of_slot, _translated(target.address, target.port, port.number))
-    if None not in by_slot:
+            yield flow(Table.SLOT, 100, of_slot, to_backend(target))
+    # A remembered slot may be a higher one, which is gone.
+    if None not in by_slot and not clients.number:
         return
     others = second_choice(service, port, by_slot)
-    again = instructions(apply(hashed(service, port, len(others), basis=1)), goto(Table.OTHER_BACKEND))
+    choose = hashed(service, port, len(others), basis=1)
+    again = instructions(apply(choose, clients.choose_anew()), goto(Table.OTHER_BACKEND))
     yield flow(Table.SLOT, 50, match(**ip, **SERVICE.is_(number)), again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-        yield flow(Table.OTHER_BACKEND, 100, of_slot, _translated(target.address, target.port, port.number))
+        yield flow(Table.OTHER_BACKEND, 100, of_slot, to_backend(target))
 
 
 def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
@@ -241,7 +256,9 @@ def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
 def _is_certain(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
     """Whether fragments of UDP are sent to one port, whichever of the service's they are for."""
     of_udp = _of_udp(ports)
-    return len(of_udp) < 2 or all(each.target(port) == port.number for port, _ in of_udp for each in backends)
+    return len(of_udp) < 2 or all(
+        each.target(port) == port.number for port, *_ in of_udp for each in backends
+    )
 
 
 def _in_fragments(
@@ -253,7 +270,7 @@ def _in_fragments(
         return
 
     def known(numbered: _NumberedPort) -> bytes:
-        choose = hashed(service, numbered.port, len(by_port[numbered]), basis=0)
+        choose = hashed(service, numbered.port, len(by_port[numbered]), basis=0) + numbered.clients.recall()
         return instructions(apply(SERVICE.set(numbered.number), choose), goto(Table.SLOT))
 
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
@@ -298,10 +315,10 @@ def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) 
 
 
 @lru_cache(maxsize=4096)
-def _translated(address: str, port: int, asked: int) -> bytes:
+def _translated(address: str, port: int, asked: int, before: bytes) -> bytes:
     """Remember the connection to port `asked` as one to this address and port."""
     towards = nat("dst", first=packed(address), first_port=None if port == asked else port)
-    return apply(ct(towards, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+    return apply(before, ct(towards, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
 
 
 def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: str) -> Iterator[Flow]:
@@ -310,7 +327,7 @@ def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: 
         return
     seems = nat("src", first=packed(address))
     turned = apply(*TURNED, ct(seems, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-    numbers = [*(number for _, number in ports), ports[0].number | OF_ITS_FIRST_PORT]
+    numbers = [*(number for _, number, _ in ports), ports[0].number | OF_ITS_FIRST_PORT]
     for own, ofport in here:
         for number in numbers if version_of(own) == version_of(address) else ():
             itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(own, "dst"))

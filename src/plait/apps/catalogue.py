@@ -92,7 +92,7 @@ APPS: tuple[App, ...] = (
     App(74, "host uplink", "network", external.host_uplink),
     App(29, "leaving", "station", snat.endpoint, is_local=True),
     App(44, "host as gateway", "network", host_routes.gateway),
-    App(46, "cloud's metadata", "interface", host_routes.metadata),
+    App(46, "link-local routes", "interface", host_routes.link_local),
     App(45, "routed by the host", "station", host_routes.endpoint, is_local=True),
     App(30, "floating", "floating", floating_ips.floating),
     App(141, "floating by router", "floating", floating_ips.by_router),

@@ -4,6 +4,7 @@
     ENTER      to that endpoint --> ENTER_FIT --> its security groups, as from any client outside
     ROUTE      to the gateway's address --> EXIT: the host has it. Only pings and DNS end in the switch
                to the cloud's metadata service, from a network that may reach it --> EXIT
+               to a link-local address of the host itself, from any subnet with egress --> EXIT
     EXIT_NEW   from an endpoint's own address --> LEAVE; from an internal network only answers
     OUTSIDE    to a routed subnet --> drop, because the host would join the networks
 
@@ -25,7 +26,7 @@ from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ICMP, NEW, WHOLE, version_of
 from plait.flows.pipeline import Table
-from plait.flows.registers import NETWORK
+from plait.flows.registers import NETWORK, SERVICE
 from plait.flows.zones import nat_zone
 from plait.model.host_address import METADATA_V4
 from plait.model.host_uplink import is_host_uplink
@@ -41,16 +42,18 @@ _ISOLATED_PRIORITY = 190
 """In OUTSIDE: above every route."""
 
 
-def metadata(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the route from the subnet of a router's interface to the cloud's metadata service."""
+def link_local(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the routes from the subnet of a router's interface to link-local addresses."""
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
-    if interface is None or network is None or not network.reaches_metadata or interface.version == 6:
+    if interface is None or network is None or interface.version == 6:
         return
     router = lens.router(interface.router)
     here = None if router is None or router.gateway is None else outside(lens, router.gateway.network)
     if here is not None and is_host_uplink(here.network):
-        yield _to_host(network.vni, interface.prefix, METADATA_V4, here)
+        own = () if (host := lens.here()) is None else host.link_local
+        for address in (*own, METADATA_V4) if network.reaches_metadata else own:
+            yield _to_host(network.vni, interface.prefix, address, here)
 
 
 def gateway(lens: Lens, id: str) -> Iterator[Flow]:
@@ -91,7 +94,8 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             yield flow(Table.EXIT_NEW, 115, match(**sender, **ANSWERING), goto(Table.LEAVE))
         else:
             tracked = apply(ct(commit=True, zone=nat_zone(to.ofport), table=Table.LEAVE))
-            yield flow(Table.EXIT_NEW, 116, match(**sender, **NEW), tracked)
+            # A service's connection is tracked already, and a second one with its replies would clash.
+            yield flow(Table.EXIT_NEW, 116, match(**sender, **NEW, **SERVICE.is_(0)), tracked)
             yield flow(Table.EXIT_NEW, 115, match(**sender), goto(Table.LEAVE))
         yield leaving(sender, mac)
         yield flow(Table.ENTER, 100, match(**on_link, **receiver), entered(lens, to.network))

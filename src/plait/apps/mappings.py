@@ -144,6 +144,8 @@ def _published_service(lens: Lens, of: Publication, service: str, name: str) -> 
         came_in = FlushConnections(zone, protocol=protocol, original=asked)
         yield Mapping(f"{name} to service {service}", (came_in,))
     for backend in lens.backends(service):
+        if backend.target(ServicePort(of.protocol, of.target_port, of.target_port)) is None:
+            continue
         zones = ((_zone_of(lens, of, backend, address), address) for address in backend.ips)
         led = tuple(
             FlushConnections(zone, protocol=protocol, original=asked, reply=OneWay(src=address))

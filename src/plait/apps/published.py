@@ -44,7 +44,8 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from plait.apps import address_backends, nat_exceptions
-from plait.apps.balance import Target, dealt, hashed, is_living, second_choice, taking_of, target_of
+from plait.apps.affinity import client_table
+from plait.apps.balance import Target, dealt, hashed, is_here, is_living, second_choice, taking_of, target_of
 from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivered, going_into, inside
@@ -346,19 +347,23 @@ def _chosen(
         for each, to in published.targets(lens, address)
     ]
     reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
-    by_slot = dealt(backends, taking_of(lens, published.service, reached), address, published.port)
+    taking = _preferred(lens, published.service, taking_of(lens, published.service, reached))
+    by_slot = dealt(backends, taking, address, published.port)
+    clients = client_table(published.service, published.port, backends, side="outside")
+    yield from clients.flows(version_of(address))
     if not by_slot:
         yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
     else:
         for priority, which, choice in _choices(published, len(by_slot), basis=0):
-            by_hash = instructions(apply(choice), goto(Table.ENTER_SLOT))
+            by_hash = instructions(apply(choice, clients.recall()), goto(Table.ENTER_SLOT))
             yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
     ways: dict[Target, bytes | None] = {}
     for backend, target, receiver in receivers:
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
-        remembered = set_field("ct_mark", BALANCED | backend.slots[0], BALANCED | 0xFFFF)
+        remembered = set_field("ct_mark", BALANCED | target.slot, BALANCED | 0xFFFF)
         remembered += set_field("ct_label", label := mark_of(backend.key))
-        ways[target] = receiver.path(lens, ct(remembered, commit=True, zone=zone)) if receiver else None
+        commit = clients.remember(target.slot) + ct(remembered, commit=True, zone=zone)
+        ways[target] = receiver.path(lens, commit) if receiver else None
         keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
         kept = receiver.path(lens) if receiver and keeps_connections else None
         if kept is not None:
@@ -373,11 +378,17 @@ def _chosen(
     if by_slot:
         others = second_choice(published.service, published.port, by_slot)
         for priority, which, choice in _choices(published, len(others), basis=1):
-            again = instructions(apply(choice), goto(Table.ENTER_OTHER_SLOT))
+            again = instructions(apply(choice, clients.choose_anew()), goto(Table.ENTER_OTHER_SLOT))
             yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
         for slot, target in enumerate(others):
             if (way := ways[target]) is not None:
                 yield flow(Table.ENTER_OTHER_SLOT, 100, match(**of_port, **LINK.is_(slot)), way)
+
+
+def _preferred(lens: Lens, service: Service, taking: list[Backend]) -> list[Backend]:
+    if service.orchestration is None or not service.orchestration.prefers_local:
+        return taking
+    return [each for each in taking if is_here(lens, service, each)] or taking
 
 
 def _choices(

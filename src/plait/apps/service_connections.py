@@ -19,6 +19,11 @@ to the service from the same source port; the tracker gives the later of the two
 
 SERVICE    to a backend's address and port     --> the client's connections --> HAIRPIN --> EGRESS
 
+Towards an address outside of the service's subnets, the same zone holds the connection of SNAT, which has the
+same addresses and ports. There a direct SYN only replaces a closed connection to the service:
+
+SERVICE    a SYN to such a backend             --> a copy, to the service --> the client's connections
+
 A backend's refusal of a new TCP connection goes to the agent, which lets the client try once more.
 
     RESTORE      from a backend's TCP port --> HANDSHAKE
@@ -33,10 +38,12 @@ reset of an open connection, which must not depend on the agent.
 """
 
 from collections.abc import Iterator
+from itertools import product
 
+from plait.apps.address_backends import network_for
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import SWAP_MACS, check_mtu, to_agent
-from plait.flows.address_numbers import prefix_match
+from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.alias import SERVICES_MTU_BYTES
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
@@ -59,7 +66,18 @@ from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.wire import dns
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
-from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, load, move, nat, set_field
+from plait.wire.openflow.actions import (
+    apply,
+    clone,
+    ct,
+    ct_clear,
+    goto,
+    instructions,
+    load,
+    move,
+    nat,
+    set_field,
+)
 from plait.wire.openflow.oxm import Value, match
 
 KNOWN_PRIORITY = 200
@@ -99,6 +117,9 @@ MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 _DIRECT = 1 << 25
 """In the register SERVICE: the packet is for a backend's own address."""
 _UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
+
+_MAX_COPIES = 32
+"""Bounds the size of a flow, because any number of services may have one address as a backend."""
 
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
 SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_ACK, _FLAGS)}
@@ -164,8 +185,34 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
             )
             for error in ICMP_ERRORS[version_of(address)]:
                 yield flow(Table.RESTORE, 100 + above, match(**error), restored)
+            yield from _direct_to_address(lens, address)
         elif ports:
             yield from _direct_connections(address, ports, vnis)
+
+
+def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
+    copies: dict[tuple[int, int], set[bytes]] = {}
+    for backend in lens.backends_with(address):
+        service, version = lens.service(backend.service), version_of(address)
+        if service is None or not (own := [each for each in service.ips if version_of(each) == version]):
+            continue
+        vnis, served = set(networks_of_clients(lens, service)), backend.served(service)
+        if network_for(lens, service, address) is not None:
+            yield from _direct_connections(address, {(each.protocol, each.target) for each in served}, vnis)
+            continue
+        to_service = set_field(f"ipv{version}_dst", int.from_bytes(packed(own[0])))
+        for vni, port in product(vnis, (each for each in served if each.protocol is Protocol.TCP)):
+            # A tracker removes a closed connection at a new SYN, and ignores the SYN of an open one.
+            copy = clone(to_service, set_field("tcp_dst", port.number), ct(zone=ZONE_OF_TRANSLATED))
+            copies.setdefault((vni, port.target), set()).add(copy)
+    for (vni, target), actions in copies.items():
+        to_backend = {
+            **NETWORK.is_(vni),
+            **prefix_match(address, "dst"),
+            **at_port(Protocol.TCP, "dst", target),
+        }
+        onward = instructions(apply(*sorted(actions)[:_MAX_COPIES]), goto(Table.EGRESS))
+        yield flow(Table.SERVICE, 85, match(**to_backend, **WHOLE, tcp_flags=(TCP_SYN, _FLAGS)), onward)
 
 
 def _direct_connections(address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:

@@ -38,7 +38,7 @@ from plait.model.external import AT_FLOATING, FloatingAddress, Publication
 from plait.model.host_uplink import PROXY, Listener, is_host_uplink, version_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.topology import Route, Topology
+from plait.model.topology import Route, Topology, span
 from plait.model.verdict import Attempt
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
@@ -122,6 +122,10 @@ class _IngressCheck:
         host = next((host for host in stored.hosts.values() if entering.address in host.addresses), None)
         if uplink is not None and host is not None:
             return await self._by_host_uplink(uplink, host.name)
+        routed = (each for each in stored.publications.values() if each.routed_from)
+        if uplink is not None and stored.hosts and any(entering.address in each.listen for each in routed):
+            # The provider's routes choose the host, and all hosts treat the connection alike.
+            return await self._by_host_uplink(uplink, min(stored.hosts))
         for id in externals:
             if (reason := await self._to_routed_address(id)) is not None:
                 return reason
@@ -204,13 +208,17 @@ class _IngressCheck:
             return ""
         asked = Listener(entering.protocol, entering.address, entering.number)
         here = (published for published in stored.publications.values() if published.host in (None, host))
-        listening = (published for published in here if any(map(asked.overlaps, published.listeners)))
+        ordered = sorted(here, key=lambda published: not published.routed_from)
+        listening = (published for published in ordered if any(map(asked.overlaps, published.listeners)))
         if (
             publication := next(
                 (published for published in listening if published.network == uplink.id), None
             )
         ) is None:
             return f"nothing is published at {asked} of host {host!r}: the host itself gets it"
+        clients = publication.routed_from
+        if clients and not any(span(each).covers(span(entering.client)) for each in clients):
+            return f"published port {publication.name!r} admits only {', '.join(clients)}"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if publication.service is not None:
             await self._records.read_service(publication.service)

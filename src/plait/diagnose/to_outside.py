@@ -79,6 +79,8 @@ def leave(
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
             return leaving
         note = f"{target} is host {sender.host!r} itself, whose firewall decides from there on"
+        if target.startswith("169.254."):
+            return replace(leaving, note=note)
         return replace(leaving, source=source, whose="its own address", note=note)
     floating = _floating_ip_of(stored, sender, source, external)
     if floating is not None:
@@ -122,9 +124,10 @@ def leave(
 
 
 def router_to_host(stored: Stored, sender: Port, target: str) -> Router | None:
-    """Return the router that gives the host a packet for the gateway, or for the cloud's metadata service."""
+    """Return the router that gives the host a packet for the gateway, or for a link-local address."""
     network, host = stored.networks.get(sender.network), stored.hosts.get(sender.host or "")
-    if network is None or not (network.is_host_routed or network.reaches_metadata):
+    is_hosts = host is not None and target in host.link_local
+    if network is None or not (is_hosts or network.is_host_routed or network.reaches_metadata):
         return None
     for interface in (interface for interface in stored.interfaces if interface.network == network.id):
         router = stored.routers.get(interface.router)
@@ -132,7 +135,7 @@ def router_to_host(stored: Stored, sender: Port, target: str) -> Router | None:
         if router is None or not router.enabled or external is None or not is_host_uplink(external):
             continue
         is_gateway = target == interface.address and is_routed_by(host, network, interface.subnet)
-        if is_gateway or (target == METADATA_V4 and network.reaches_metadata):
+        if is_gateway or is_hosts or (target == METADATA_V4 and network.reaches_metadata):
             return router
     return None
 

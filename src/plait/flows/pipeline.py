@@ -68,6 +68,7 @@ The tables from OBSERVE to MIRROR see only copies, and are empty unless the host
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
 (`features/on_demand/flows.py`). Packets for the agent pass SHARE, which is empty unless a port floods
 (`features/port_limits/flows.py`).
+A service with affinity consults AFFINITY, whose flows the switch adds in REMEMBER (`apps/affinity.py`).
 Where plugins have rules for a port, its packets pass PLUGIN_EGRESS before SERVICE, and DELIVER gets them back
 once from PLUGIN_INGRESS (`features/plugins/flows.py`).
 """
@@ -147,10 +148,15 @@ class Table(IntEnum):
     MIRROR = 90
     ASK = 100
     SHARE = 110
+    AFFINITY = 120
+    REMEMBER = 121
 
 
 UNFOLLOWED: Final = (Table.MIRROR,)
 """The tables of copies that neither traces nor observations follow."""
+
+ASIDE: Final = (Table.SHARE, Table.AFFINITY, Table.REMEMBER)
+"""The tables that a packet visits on its path. Traces skip them, because they depend on earlier packets."""
 
 DECIDING: Final = frozenset(
     (
@@ -320,7 +326,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.SERVICE,
         "is it for a service? Then by its connection",
-        f"reg0 reg2 reg11 in_port ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        f"reg0 reg2 reg11 in_port ip_frag tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.SERVICE, Table.BACKEND, Table.HAIRPIN, Table.EGRESS, Table.ASK),
         "on to EGRESS: it is for no service",
     ),
@@ -406,7 +412,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.EXIT_NEW,
         "replies to what entered by another host; the SNAT address of a new connection",
-        "ct_state ct_zone ct_label ct_mark reg0 reg2 reg9 in_port ip_frag tcp_flags "
+        "ct_state ct_zone ct_label ct_mark reg0 reg2 reg9 reg10 in_port ip_frag tcp_flags "
         f"{_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.LEAVE, Table.TRANSPORT),
         "drop: it belongs to no connection",
@@ -652,6 +658,8 @@ PIPELINE: tuple[Declaration, ...] = (
     ),
     _declare(Table.ASK, "wait until the agent has asked for an unknown endpoint", "in_port reg2", (), "on"),
     _declare(Table.SHARE, "is a flooding port's packet within its share?", "in_port reg2", (), "on"),
+    _declare(Table.AFFINITY, "which slot did this client have?", "reg4 eth_type ipv4_src ipv6_src", (), "on"),
+    _declare(Table.REMEMBER, "add a client's new slot to AFFINITY", "reg4 eth_type", (), "on"),
 )
 
 DECLARATIONS: dict[int, Declaration] = {declaration.table: declaration for declaration in PIPELINE}

@@ -15,6 +15,7 @@ reg3           TUNNEL_PORT  OpenFlow port that ENCAPSULATE puts it out of
 reg4           SCRATCH      free inside one table
 reg4           QUESTION     in ASK: 24 bits of the VNI that it asks about, then 8 of the table that asks
 reg4           PLUGIN       in the plugins' tables: the plugin's place in the option, from 0
+reg4           CLIENTS      with affinity: the table that is to remember the client (`apps/affinity.py`)
 reg5           POLICY       number of the policy that it has to pass: the sender's, then the receiver's
 reg6, reg7     SCRATCH_MAC  free inside one table, 48 bits of xreg3
 reg8           DOMAIN       VNI that names the networks within which an address means one endpoint
@@ -87,6 +88,7 @@ TUNNEL_PORT = Register("reg3")
 SCRATCH = Register("reg4")
 QUESTION = Register("reg4")
 PLUGIN = Register("reg4")
+CLIENTS = Register("reg4")
 SCRATCH_MAC = Register("xreg3", 0, 48)
 POLICY = Register("reg5")
 DOMAIN = Register("reg8")

@@ -31,7 +31,7 @@ from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow, Group
 from plait.flows.lookup import FlowTable
 from plait.flows.packet import Packet, read, whole, write
-from plait.flows.pipeline import Table
+from plait.flows.pipeline import ASIDE
 from plait.flows.punt import Punt
 from plait.flows.tracker import FixedState, Seen, Tracker
 from plait.flows.trunk import TAGGED
@@ -286,9 +286,7 @@ class _Walk:
                     self._output(read(fields, source), table, fields)
                 case parsed.Group(number):
                     self._group(number, table, fields)
-                case parsed.Resubmit() if (
-                    action.table == Table.SHARE or action.table in self._switch.unfollowed
-                ):
+                case parsed.Resubmit() if action.table in ASIDE or action.table in self._switch.unfollowed:
                     pass
                 case parsed.Resubmit():
                     self._resubmit(action, table, fields)
@@ -451,9 +449,8 @@ def _buckets(data: bytes) -> tuple[tuple[parsed.Action, ...], ...]:
 
 def steps_of(text: str) -> tuple[SwitchStep, ...]:
     """The flows that `ofproto/trace` names; those without a cookie are not ours (other bridges, misses)."""
-    return tuple(
-        (int(table), int(priority), int(cookie, 16)) for table, priority, cookie in _STEP.findall(text)
-    )
+    steps = ((int(table), int(priority), int(cookie, 16)) for table, priority, cookie in _STEP.findall(text))
+    return tuple(each for each in steps if each[0] not in ASIDE)
 
 
 def expected_steps(

@@ -65,6 +65,7 @@ _TYPES = {
     "model.segments": "DirectLink DirectRange",
     "model.services": (
         "Affinity Backend BackendCheck Check Declaration DeclaredPublication HealthCheck Readiness "
+        "Orchestration "
         "Service ServicePort"
     ),
     "store.api": "KeyAt PrefixUnchanged WrittenSince",

@@ -67,6 +67,11 @@ class Provider:
         """Count from zero."""
         self._nft("reset", "counter", *_TABLE.split(), "forged")
 
+    def allow(self, addresses: Iterable[str]) -> None:
+        """Let every host send from these addresses, as from a failover address."""
+        for each in addresses:
+            self._nft(f"insert rule {_TABLE} ports {'ip6' if ':' in each else 'ip'} saddr {each} accept")
+
     def remove_filter(self) -> None:
         """Let all frames pass uncounted, for benchmarks."""
         self._nft("delete", "table", *_TABLE.split())

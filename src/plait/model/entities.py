@@ -669,6 +669,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     plugins: tuple[str, ...] = ()
     is_unattended: bool = False
     unrouted: tuple[str, ...] = ()
+    link_local: tuple[str, ...] = ()
+    """Its own link-local addresses, which its endpoints reach by the host uplink."""
 
     @property
     def needs_schema(self) -> int:

@@ -173,7 +173,8 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
     On the host uplink, clients connect to the host's own addresses: to those in `listen`, or to all. If they
     use another port than the private link does, that is `host_number`: two endpoints can then publish the
     same number, each at different addresses. `is_bound`: the container's engine binds the host's port itself,
-    as podman does.
+    as podman does. With `routed_from`, no host needs to have the addresses in `listen`: each host of the
+    service's network translates the packets for them that reach it from these prefixes, and drops the others.
 
     `is_shared`: `inside` is an address pair of `port`, and packets go to the endpoint that announces it.
     """
@@ -197,6 +198,7 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
     host_number: int | None = None
     is_bound: bool = False
     is_shared: bool = False
+    routed_from: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "published port id")
@@ -213,6 +215,13 @@ class Publication(ProjectObject, frozen=True, kw_only=True, gc=False):
             checks.address(address)
         for address in self.listen:
             checks.ip(address)
+        for prefix in self.routed_from:
+            checks.prefix(prefix)
+        if self.routed_from and not (self.listen and self.service):
+            raise Invalid(f"routed port {self.public_number} needs addresses and a service", "name both")
+        for each in map(checks.ip, self.listen) if self.routed_from else ():
+            if each.is_unspecified or each.is_loopback or each.is_link_local:
+                raise Invalid(f"no packet is routed to {each}", "choose a routable address")
 
     @property
     def public_number(self) -> int:

@@ -244,6 +244,11 @@ SERVICE_EMPTY = FaultKind(
     "no backend",
     "add one ('plait backend add {service} PORT{options}'), or delete the service",
 )
+HEALTH_PORT = _warning(
+    "health-port",
+    "health port {port} of service {service} can't be opened, because {reason}",
+    "stop that program; Plait needs no kube-proxy",
+)
 BACKEND_UNCHECKED = _warning(
     "backend-unchecked", "backend {backend} gets connections, although {reason}", _SHOW
 )

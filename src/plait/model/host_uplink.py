@@ -24,6 +24,8 @@ ABILITY = "host uplink"
 """The ability of an agent to set up its host's end."""
 ROUTES = "host routes"
 """The ability of an agent to follow `Network.is_host_routed` and `Network.reaches_metadata`."""
+ROUTED_PORTS = "routed ports"
+"""The ability of an agent to follow `Publication.routed_from`."""
 DEVICE = "plait-host"
 """The host's end of the private link."""
 

@@ -6,6 +6,7 @@ Service          its addresses, ports, and how a client's backend is chosen
 Backend          one endpoint of a service, or an address behind it, with its weight
 BackendHealth    the health of a backend, as its host reports it
 Declaration      the service settings in a container's labels
+Orchestration    the service settings of an orchestrator, such as Kubernetes
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,6 +23,8 @@ from plait.model.policy import Protocol
 MAX_WEIGHT = 16
 MAX_SLOTS = 1024
 MIN_INTERVAL_MS = 100
+AFFINITY_S, MAX_AFFINITY_S = 10800, 65535
+"""The time after its last new connection in which a client keeps its backend; OpenFlow has 16 bits for it."""
 CHOOSES_BACKENDS = "backend choice"
 """The ability of an agent to read backends by address, `Backend.ports`, and services of schema 5."""
 NAMED = "@"
@@ -147,6 +150,22 @@ class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defa
     is_drained: bool = False
 
 
+class Orchestration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """The settings of a service whose backends an orchestrator chooses. It is no fault if it chooses none.
+
+    `prefers_local`: a host that has backends gives them all connections to its published ports.
+    `health_port`: the port at which each host reports whether it has one.
+    """
+
+    affinity_s: int = AFFINITY_S
+    prefers_local: bool = False
+    health_port: int | None = None
+
+    def __post_init__(self) -> None:
+        checks.in_range(self.affinity_s, 1, MAX_AFFINITY_S, "affinity timeout")
+        checks.in_range(self.health_port, 1, 65535, "health port")
+
+
 class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     """A load balancer: one virtual IP per IP version, from a subnet of `network`, for many endpoints.
 
@@ -173,6 +192,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     is_auxiliary: bool = False
     is_local: bool = False
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
+    orchestration: Orchestration | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")
@@ -188,6 +208,11 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     def needs_schema(self) -> int:
         """An agent that does not know `is_local` would choose the backends of all hosts."""
         return 5 if self.is_local or self.sticky_ports else 1
+
+    @property
+    def affinity_s(self) -> int:
+        """See `AFFINITY_S`."""
+        return AFFINITY_S if self.orchestration is None else self.orchestration.affinity_s
 
     def is_sticky(self, port: ServicePort) -> bool:
         """Whether a client of one of its ports keeps its backend."""

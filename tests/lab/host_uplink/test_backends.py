@@ -3,6 +3,7 @@
 import signal
 import socket
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 from tests.lab.host_uplink.conftest import OPTIONS, Servers, plait, soon, state
@@ -12,11 +13,13 @@ from tests.lab.host_uplink.test_traffic import FAR, FRAGMENTED
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.backend_spec import BackendSpec
 from plait.intent.services.service_spec import ServiceSpec, parse_port
+from plait.lab import netns
 from plait.lab.answering import client_socket
 from plait.lab.waiting import wait_until
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import is_private
 from plait.model.policy import Protocol
+from plait.net.namespaces import output
 from plait.store import keys
 from plait.store.reads import read_object
 
@@ -61,6 +64,30 @@ def test_endpoints_reach_a_machine_outside_by_its_service(servers: Servers) -> N
                 client.connect((address, 81))
     assert plait(servers.h1, "why", servers.one.name, "shop", "--port", "80").startswith("passes")
     assert FAR[4] in plait(servers.h1, "trace", servers.one.name, "shop", "--tcp", "80")
+
+
+@pytest.mark.parametrize("is_routed", [False, True], ids=["SNAT", "routed by the host"])
+def test_one_source_port_reaches_a_machine_outside_and_its_service_in_turn(
+    servers: Servers, is_routed: bool
+) -> None:
+    shop, one = create(servers, "80:7000"), servers.one
+    closing = partial(output, "ss", "-Htn", "state", "last-ack")
+    declare(servers, BackendSpec(addresses=tuple(FAR.values())))
+    if is_routed:
+        servers.lab.frontend.run(lambda intent: intent.networks.set(servers.network, is_host_routed=True))
+        with serving(servers.h1.namespace, "h1", 7000):
+            wait_until(lambda: soon(one.namespace, servers.h1.address, 7000).client == one.v4, "h1 routes")
+    with serving(servers.far, "far", 7000):
+        for version, address in shop.items():
+            assert soon(one.namespace, address, 80).server == "far"
+            for target in ((address, 80), (FAR[version], 7000)) * 2:
+                with client_socket(one, address, socket.SOCK_STREAM) as client:
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    client.bind(("", 20_000 + is_routed))
+                    client.connect(target)
+                    assert client.recv(64).startswith(b"far ")
+                    assert client.recv(1) == b""
+                wait_until(lambda: not netns.inside(one.namespace, closing), "the connection has closed")
 
 
 def test_a_hosts_own_address_is_reached_from_inside_and_by_published_ports(servers: Servers) -> None:

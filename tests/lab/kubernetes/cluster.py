@@ -165,6 +165,10 @@ class Node:
                 continue
         return found
 
+    def pod_namespaces(self):
+        """Return the paths of the network namespaces of its pods."""
+        return [str(each) for each in self._state.glob("containerd/*/netns/*")]
+
     def start_agent(self):
         """Start the lab's agent with the node's own option host_networks."""
         networks = tomllib.loads(self.path("/etc/plait/plait.toml").read_text()).get("host_networks", [])
@@ -264,6 +268,11 @@ class Cluster:
 
     def plait(self, *arguments, status=0):
         return self.first.run("plait", *arguments, status=status)
+
+    def running_pods(self):
+        """Return the addresses and the network namespace of each pod, by NAMESPACE/NAME."""
+        ports = self.lab.frontend.run(lambda intent: intent.ports.list())
+        return {each.pod.rpartition("/")[0]: (each.ips, each.namespace) for each in ports if each.pod}
 
     def kubeconfig(self, user):
         server = {

@@ -42,9 +42,9 @@ def start(cluster, *wanted):
         raise AssertionError(
             cluster.kubectl("get", "events", "-A", "--field-selector=type=Warning")
         ) from error
-    ports = {each.pod.rpartition("/")[0]: each for each in _ports(cluster)}
+    running = cluster.running_pods()
     names = ["{namespace}/{name}".format(**each["metadata"]) for each in pods]
-    return [Pod(name, ports[name].ips, ports[name].namespace) if name in ports else None for name in names]
+    return [Pod(name, *running[name]) if name in running else None for name in names]
 
 
 def settle(cluster):
@@ -89,10 +89,6 @@ async def _users(intent, addresses, ports):
         if any(rule.address_group == addresses.id for rule in await intent.rules.list(each))
     }
     return {port.host for port in ports if using.intersection(port.groups)}
-
-
-def _ports(cluster):
-    return [each for each in cluster.lab.frontend.run(lambda intent: intent.ports.list()) if each.pod]
 
 
 def fetch(namespace, address, port=8080, *, patience_s=PATIENCE_S):

@@ -1,6 +1,7 @@
 """The things that users of Kubernetes expect of its network, in both IP versions and without kube-proxy."""
 
 import json
+from ipaddress import ip_network
 
 import pytest
 import yaml
@@ -122,6 +123,24 @@ def test_a_policy_closes_pods_to_all_but_their_own_node_and_plait_names_it(lab, 
         "sh", "-c", f"timeout 9 {knock} & plait observe --to {web.port} --verdict drop --for 8s"
     )
     assert all(each in observed for each in (visitor.port, web.port)), observed
+
+
+def test_an_ip_block_admits_the_nodes_that_it_covers(lab, cluster, namespace):
+    place = namespace()
+    blocks = [{"ipBlock": {"cidr": str(ip_network(each))}} for each in cluster.first.addresses]
+    visitor, webhook, other = start(
+        cluster,
+        objects.pod(f"{place}/visitor", "h2"),
+        objects.pod(f"{place}/webhook", "h2", labels=WEB),
+        objects.pod(f"{place}/other", "h1", labels=WEB),
+        objects.policy(f"{place}/api-server", WEB, ingress=[{"from": blocks}]),
+    )
+    assert cluster.kubectl("get", f"--raw=/api/v1/namespaces/{place}/pods/webhook:8080/proxy/") == "webhook\n"
+    for admitted, closed in zip(webhook.addresses, other.addresses, strict=True):
+        assert fetch(lab.host("h1").namespace, admitted) == "webhook"
+        assert is_closed(visitor.netns, admitted)
+        assert is_closed(other.netns, admitted)
+        assert is_closed(lab.host("h2").namespace, closed)
 
 
 def test_a_docker_container_reaches_a_service_and_is_named_in_a_policy(lab, cluster, namespace):

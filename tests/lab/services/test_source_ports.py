@@ -8,6 +8,7 @@ import pytest
 from tests.lab.routing.conftest import VERSIONS
 from tests.lab.services.conftest import address
 
+from plait.intent import BackendSpec
 from plait.lab.answering import TCP_PORT, UDP_PORT, client_socket
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("version", VERSIONS)]
@@ -22,10 +23,24 @@ def connected(client, kind, source_port, target):
     return connection
 
 
-def both_orders(place, service, version, port, target_port):
+@pytest.fixture(params=["port", "address"])
+def shop(request, place, service):
+    """A service in front of the second backend."""
+    backend = place.backends[1]
+    made = service(backend)
+    if request.param == "address":
+        place.remove(made, backend)
+        place.wait_dealt(made)
+        specs = [BackendSpec(addresses=(backend.v4, backend.v6))]
+        assert place.lab.frontend.run(lambda intent: intent.backends.replace(made.id, specs)) == []
+        place.wait_dealt(made, backend)
+    return made
+
+
+def both_orders(place, shop, version, port, target_port):
     backend = place.backends[1]
     targets = (
-        (address(service(backend), version), port),
+        (address(shop, version), port),
         (backend.v6 if version == 6 else backend.v4, target_port),
     )
     for client in (place.near, place.other, place.far):
@@ -33,8 +48,8 @@ def both_orders(place, service, version, port, target_port):
 
 
 @pytest.mark.parametrize("closes_first", [True, False], ids=["in turn", "at once"])
-def test_both_tcp_connections_are_answered(place, service, version, closes_first):
-    for client, source_port, targets in both_orders(place, service, version, 80, TCP_PORT):
+def test_both_tcp_connections_are_answered(place, shop, version, closes_first):
+    for client, source_port, targets in both_orders(place, shop, version, 80, TCP_PORT):
         with ExitStack() as opened:
             for target in targets:
                 connection = opened.enter_context(connected(client, socket.SOCK_STREAM, source_port, target))
@@ -44,8 +59,8 @@ def test_both_tcp_connections_are_answered(place, service, version, closes_first
                     assert connection.recv(1) == b""
 
 
-def test_datagrams_are_answered_from_the_address_that_they_were_sent_to(place, service, version):
-    for client, source_port, targets in both_orders(place, service, version, 53, UDP_PORT):
+def test_datagrams_are_answered_from_the_address_that_they_were_sent_to(place, shop, version):
+    for client, source_port, targets in both_orders(place, shop, version, 53, UDP_PORT):
         for size in (10, 3000):
             for target in targets:
                 with connected(client, socket.SOCK_DGRAM, source_port, target) as connection:

@@ -23,7 +23,7 @@ def test_every_table_behind_a_tracker_drops_expired_fragments() -> None:
     named = set(re.findall(r"\btable=Table\.(\w+)", source)) | set(
         re.findall(r"following = Table\.(\w+)", source)
     )
-    behind = {Table[name] for name in named}
+    behind = {Table[name] for name in named} - {Table.AFFINITY}  # `learn` names it, and no tracker.
     drops = {each.table for each in switch(Lens(View("h1")), "") if each.priority == FIRST}
     assert Table.UNTRACKED in behind
     assert behind <= drops

@@ -4,6 +4,7 @@ from tests.lab.kubernetes.objects import namespace, pod, policy, service
 from tests.unit.manifest.stores import apply, revision
 
 from plait.model.services import Affinity
+from plait_kubernetes.services import MAX_FORMER_ADDRESSES
 
 
 def web(name="shop/web", address="10.96.0.80", **spec):
@@ -98,13 +99,15 @@ async def test_addresses_and_node_ports_pass_to_other_services_in_one_round(worl
 
 
 async def test_a_refused_service_is_removed_and_the_others_stay(world):
-    world.apply(web(), web("shop/fine", "10.96.0.81", type="LoadBalancer"), web("shop/far", "10.97.0.1"))
+    world.apply(
+        web(), web("shop/fine", "10.96.0.81", externalIPs=["192.0.2.1"]), web("shop/far", "10.97.0.1")
+    )
     await world.sync()
     world.apply(web(ports=[{"name": f"p{each}", "port": each} for each in range(1, 130)]))
     refusals = await world.sync()
     assert "129 ports" in refusals["Service shop/web"]
     assert "ClusterIP 10.97.0.1 lies outside 10.96.0.0/16" in refusals["Service shop/far"]
-    assert "LoadBalancer" in refusals["Service shop/fine"]
+    assert "externalIPs" in refusals["Service shop/fine"]
     assert [each.name for each in await world.intent.services.list()] == ["fine.shop.svc"]
 
 
@@ -130,3 +133,47 @@ async def test_pruning_a_project_leaves_the_objects_of_kubernetes(world):
     settled = await revision(world.intent)
     report = await apply(world.intent, "{}", prune=True)
     assert await revision(world.intent) == settled, report
+
+
+async def test_an_endpoint_that_leaves_is_drained_without_udp_and_addresses_do_not_pile_up(world):
+    a = await world.start(pod("shop/a", "h1"))
+    world.apply(web(ports=[{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "http", "port": 80}]))
+    ports = {"ports": [{"name": "dns", "port": 53}, {"name": "http", "port": 80}]}
+    many = [endpoint(f"192.0.2.{each}") for each in range(1, 30)]
+    for found in ([endpoint(a.ips[0], "a"), endpoint("10.244.9.9"), *many], [endpoint("192.0.2.99")], []):
+        world.apply(endpoints("all", 0, *found) | ports)
+        assert await world.sync() == {}
+    left = await backends(world)
+    assert list(left.values()) == [-80] * (1 + MAX_FORMER_ADDRESSES)
+    assert {a.ips[0], "192.0.2.99"} < left.keys()
+    assert "10.244.9.9" not in left
+    settled = await revision(world.intent)
+    await world.sync()
+    assert await revision(world.intent) == settled
+
+
+def balancer(name, number, *ingress, **spec):
+    status = {"loadBalancer": {"ingress": ingress}}
+    return web(f"shop/{name}", f"10.96.0.{number}", type="LoadBalancer", **spec) | {"status": status}
+
+
+async def test_the_addresses_of_load_balancers_are_published_or_refused(world):
+    world.apply(
+        balancer("a", 1, {"ip": "192.0.2.1"}, {"ip": "2001:DB8::"}, loadBalancerSourceRanges=[" 10.0.0.1/8"]),
+        balancer("b", 2, {"ip": "192.0.2.2", "ipMode": "Proxy"}, {"hostname": "lb.example"}),
+        balancer("c", 3, {"ip": "192.0.2.1"}),
+        balancer("d", 4, {"ip": "0.0.0.0"}),
+        balancer("e", 5, {"ip": "192.0.2.5"}, loadBalancerSourceRanges=["010.0.0.0/8"]),
+        balancer("f", 6, {"ip": "192.0.2.06"}),
+    )
+    refusals = await world.sync()
+    for name, words in zip("cdef", ("shop/a has", "routed to 0.0.0.0", "010.0", "2.06"), strict=True):
+        assert words in refusals.pop(f"Service shop/{name}")
+    assert refusals == {}
+    published = await world.intent.published.list()
+    assert {(*each.listen, each.host_number, *each.routed_from) for each in published} == {
+        (each, 80, "10.0.0.0/8") for each in ("192.0.2.1", "2001:db8::")
+    }
+    settled = await revision(world.intent)
+    await world.sync()
+    assert await revision(world.intent) == settled

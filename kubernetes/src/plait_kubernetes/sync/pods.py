@@ -9,8 +9,10 @@ Rule 4: a replaced group is deleted after the hosts have moved its ports. An age
 groups while it reads the new ones, and closes a port whose group is missing.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from ipaddress import ip_address
+from itertools import product
 
 import structlog
 
@@ -21,7 +23,7 @@ from plait.model.addresses import is_host_mac
 from plait.model.entities import Port
 from plait.model.policy import CLOSED, Group
 from plait_kubernetes import names
-from plait_kubernetes.objects import NetworkPolicy, Pod
+from plait_kubernetes.objects import PARENT_MAC, NetworkPolicy, Pod
 from plait_kubernetes.policies import Member, as_prefix, compile_policies
 from plait_kubernetes.sync.groups import Groups
 from plait_kubernetes.sync.round import Round
@@ -45,7 +47,8 @@ class _Pods:
         self._ports = [each for each in round.ports() if each.pod is not None]
         self._pods: Mapping[str, Pod] = {each.id: pods[each.pod] for each in self._ports if each.pod in pods}
         known = {each.name for each in round.mirror.all(Group)}
-        self._wanted = compile_policies(round.cluster, self._members(), known)
+        self._of_hosts = {each.host: each.ips for each in round.ports() if is_host_mac(each.mac)}
+        self._wanted = compile_policies(round.cluster, self._members(), known, dict(self._nodes()))
         self._groups = Groups(round, self._wanted)
         self._ours: set[str] = set()
         """The ids of the groups that the controller puts ports into. An operator may add others."""
@@ -63,8 +66,22 @@ class _Pods:
         await self._wait_until_moved()
         await self._groups.tidy()
 
+    def _nodes(self) -> Iterator[tuple[str, str]]:
+        """Yield each address of a node that is a host, with the host's address in the pods' network."""
+        hosts = {
+            self._pods[each.id].spec.node_name: each.host
+            for each in self._ports
+            if each.id in self._pods and not each.parent
+        }
+        for node in (each for each in self._round.cluster.nodes if PARENT_MAC not in each.metadata.labels):
+            name = node.metadata.name
+            host = hosts.get(name, name if name in self._of_hosts else name.partition(".")[0])
+            for own, inside in product(node.status.addresses, self._of_hosts.get(host, ())):
+                with suppress(ValueError):  # It is a host name.
+                    if ip_address(own.address).version == ip_address(inside).version:
+                        yield own.address, inside
+
     def _members(self) -> list[Member]:
-        of_hosts = {each.host: each.ips for each in self._round.ports() if is_host_mac(each.mac)}
         parents = {each.parent for each in self._ports}
         of_machines = {each.id: each.ips for each in self._round.mirror.all(Port) if each.id in parents}
         return [
@@ -72,7 +89,7 @@ class _Pods:
                 pod,
                 port.id,
                 port.ips,
-                of_machines.get(port.parent, ()) if port.parent else of_hosts.get(port.host, ()),
+                of_machines.get(port.parent, ()) if port.parent else self._of_hosts.get(port.host, ()),
             )
             for port in self._ports
             if (pod := self._pods.get(port.id)) is not None

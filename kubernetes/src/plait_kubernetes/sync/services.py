@@ -6,6 +6,7 @@ A load balancer whose change is refused is deleted: it would otherwise serve wha
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from ipaddress import ip_address
 
 from plait.intent import IntentError, NotFound
 from plait.intent.external.publishing import PortNumber
@@ -15,10 +16,11 @@ from plait.intent.services.backend_spec import BackendSpec
 from plait.model.entities import Subnet
 from plait.model.external import Publication
 from plait.model.services import Backend, Service
+from plait.model.topology import span
 from plait_kubernetes import names
 from plait_kubernetes.network import IPAM
 from plait_kubernetes.objects import Refusal
-from plait_kubernetes.services import Balancer, compile_services
+from plait_kubernetes.services import Balancer, compile_services, with_former
 from plait_kubernetes.sync.round import Round
 
 
@@ -41,13 +43,19 @@ async def sync_services(round: Round) -> None:
     backends = defaultdict[str, set[BackendSpec]](set)
     for backend in mirror.all(Backend):
         backends[backend.service].add(BackendSpec.of(backend))
+    of_pods = [span(each.prefix) for each in mirror.all(Subnet) if each.network == network]
+
+    def is_of_pods(address: str) -> bool:
+        return any(each.covers(span(address)) for each in of_pods)
+
     for name, balancer in wanted.by_name.items():
         if (stored := await _write(round, balancer, kept.get(name))) is None:
             continue
-        if backends[stored.id] != balancer.backends:
-            await _replace_backends(round, balancer, stored)
-        for number in balancer.node_ports - published[stored.id]:
-            with round.refusing(balancer.source, effect=f"NodePort {number.number} is closed"):
+        if (specs := with_former(balancer.backends, backends[stored.id], is_of_pods)) != backends[stored.id]:
+            await _replace_backends(round, balancer._replace(backends=specs), stored)
+        for number in balancer.published - published[stored.id]:
+            port = f"port {number.listeners[0]}" if number.listen else f"NodePort {number.number}"
+            with round.refusing(balancer.source, effect=f"{port} is closed"):
                 await _publish(round, stored, number)
 
 
@@ -61,9 +69,10 @@ async def _write(round: Round, balancer: Balancer, stored: Service | None) -> Se
     with round.refusing(balancer.source):
         if stored is None:
             return await services.create(spec)
-        if (stored.ports, stored.affinity, stored.is_local) == (spec.ports, spec.affinity, spec.is_local):
+        settings = {each: getattr(spec, each) for each in ("ports", "affinity", "is_local", "orchestration")}
+        if all(getattr(stored, name) == value for name, value in settings.items()):
             return stored
-        return await services.set(stored.id, ports=spec.ports, affinity=spec.affinity, is_local=spec.is_local)
+        return await services.set(stored.id, **settings)
     if stored is not None:
         await _delete(round, stored)
     return None
@@ -77,12 +86,18 @@ async def _replace_backends(round: Round, balancer: Balancer, service: Service) 
 
 
 async def _unpublish(round: Round, balancers: dict[str, Balancer]) -> dict[str, set[PortNumber]]:
-    """Remove the NodePorts that are not wanted, and return the others by the ids of their services."""
+    """Remove the published ports that are not wanted, and return the others by the ids of their services."""
     published, stale = defaultdict[str, set[PortNumber]](set), []
     for each in round.mirror.all(Publication):
         if each.service in balancers and each.name.startswith(names.OWN):
-            number = PortNumber(each.public_number, each.target_port, each.protocol)
-            if number in balancers[each.service].node_ports:
+            number = PortNumber(
+                each.public_number,
+                each.target_port,
+                each.protocol,
+                listen=each.listen,
+                routed_from=each.routed_from,
+            )
+            if number in balancers[each.service].published:
                 published[each.service].add(number)
             else:
                 stale.append(each.id)
@@ -98,5 +113,6 @@ async def _publish(round: Round, service: Service, number: PortNumber) -> None:
     if not gateways:
         raise IntentError("the pods' router has no gateway", "run 'plait-kubernetes node' again")
     external, *_ = (await network_names(intent.store, gateways, project=intent.project)).values()
-    name = f"{names.OWN}{number.number}-{number.protocol}"
+    at = "".join(f"-{ip_address(each).exploded.replace(':', '.')}" for each in number.listen)
+    name = f"{names.OWN}{number.number}-{number.protocol}{at}"
     await intent.published.publish(number, name=name, network=external, service=service.id)

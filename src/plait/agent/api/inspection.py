@@ -8,7 +8,7 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.api.without_store import WithoutStore
 from plait.agent.engine import PORTION, Engine
 from plait.agent.part import Part
-from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters
+from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters, unlearned
 from plait.apps.catalogue import APP_NAMES, DEFAULTS, RULES
 from plait.apps.l2 import unknown_destination
 from plait.apps.port_security import refused, without_ipv6
@@ -187,7 +187,7 @@ class Inspection(Part):
         connection = self._require_connection()
         fresh = await self._compiled_afresh()
         dumped = await connection.dump_many_flows(len(self._engine.compiler.flows), actual)
-        has = {flow.key: flow for flow in dumped}
+        has = {flow.key: flow for flow in unlearned(dumped)}
         groups, meters = await groups_and_meters(connection)
         has_groups = {group.id: group for group in groups}
         has_meters = {meter.key: meter for meter in meters}

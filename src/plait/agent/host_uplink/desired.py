@@ -26,7 +26,7 @@ from plait.net.host_uplink.ruleset import Target
 class HostPort:
     """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay.
 
-    `is_bound`: the container's engine holds it, instead of the relay.
+    `is_bound`: the container's engine holds it instead of the relay, or its address is not the host's.
     """
 
     publication: str
@@ -90,6 +90,8 @@ def _ports(
     lens: Lens, publication: Publication, exits: Mapping[int, str], versions: tuple[int, ...]
 ) -> Iterator[HostPort]:
     service = None if publication.service is None else lens.service(publication.service)
+    if publication.routed_from and not (service and lens.takes_part(service.network)):
+        return
     inside = {version_of(each) for each in (publication.inside if service is None else service.ips)}
     reached = sorted(inside & exits.keys())
     for listener in publication.listeners if reached else ():
@@ -102,7 +104,9 @@ def _ports(
         relayed = Port(
             *listener, target.address, target.number, target.gateway, "" if is_translated else PROXY[to]
         )
-        yield HostPort(publication.id, listener, relayed, target, is_translated, publication.is_bound)
+        target = target._replace(routed_from=publication.routed_from)
+        is_bound = publication.is_bound or bool(publication.routed_from)
+        yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound)
 
 
 def _routed(lens: Lens, publication: Publication, version: int) -> Target | None:

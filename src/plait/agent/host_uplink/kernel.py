@@ -20,7 +20,7 @@ class KernelUplink:
 
     `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
     which clients reach published ports. `named_bridges`: Docker's, which may have any name.
-    `has_resolver`: the host's resolver runs, and forwards to Docker's servers.
+    `has_resolver`: the host's resolver runs, and forwards to Docker's servers. `link_local`: see `LiveHost`.
 
     For safety, the ruleset is installed before forwarding is switched on.
     """
@@ -29,6 +29,7 @@ class KernelUplink:
         self.named_bridges = frozenset[str]()
         self._has_resolver = has_resolver
         self.addresses: tuple[str, ...] = ()
+        self.link_local: tuple[str, ...] = ()
         self._owner = owner
         self._mesh = mesh
         self._table = nftables.Table(TABLE)
@@ -40,7 +41,7 @@ class KernelUplink:
         link.ensure(
             self._owner, desired.exits, desired.routed, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace
         )
-        self.addresses = link.public_addresses()
+        self.addresses, self.link_local = link.public_addresses(), link.link_local_addresses()
 
     def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:
         """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
@@ -63,7 +64,7 @@ class KernelUplink:
         forwarding.switch_on(desired.forwarded)
         routed = {each.prefix for each in desired.routed}
         if not is_intact or before is None or _leaves_stale(before, ruleset):
-            own = link.own_addresses()
+            own = link.own_addresses() | ruleset.routed_addresses() | (before or ruleset).routed_addresses()
             conntrack.delete_of_host(partial(ruleset.is_stale, own=own, routed=routed | self._routed))
         self._ruleset, self._routed = ruleset, routed
 

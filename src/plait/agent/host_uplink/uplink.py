@@ -29,7 +29,7 @@ from plait.agent.part import DevicePart, Turn
 from plait.intent.errors import NotUp, Taken
 from plait.model.entities import LiveHost
 from plait.model.external import Publication
-from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTES, Listener, version_of
+from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
 from plait.model.view.records import Change, Key, KeyKind, RoutedSubnet, Uplinks
@@ -66,6 +66,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
         "host",
         "uplinks",
         "port",
+        "part of network",
         "subnets",
     }
 )
@@ -107,6 +108,7 @@ class HostUplink(DevicePart):
         on_addresses: Callable[[], None],
     ) -> None:
         self._addresses: tuple[str, ...] = ()
+        self._link_local: tuple[str, ...] = ()
         self._engine = engine
         self._owner = owner_of(config)
         self._on_addresses = on_addresses
@@ -180,7 +182,8 @@ class HostUplink(DevicePart):
     # -- calls from the agent
 
     def describe(self, here: LiveHost) -> LiveHost:
-        abilities = *here.abilities, ABILITY, ROUTES
+        abilities = *here.abilities, ABILITY, ROUTES, ROUTED_PORTS
+        here = replace(here, link_local=self._link_local)
         return replace(here, abilities=abilities, addresses=self._addresses, unrouted=self._unrouted)
 
     def confirmed(self) -> None:
@@ -339,8 +342,9 @@ class HostUplink(DevicePart):
                 log.warning("host uplink is not as desired, trying again", reason=state)
         if wanted is None or self._settled == set(candidates(view)):
             self._engine.faults.set("missed rules", *missed_rules(view, self._closing_rules))
-        if (addresses := () if wanted is None else self._kernel.addresses) != self._addresses:
-            self._addresses = addresses
+        addresses = ((), ()) if wanted is None else (self._kernel.addresses, self._kernel.link_local)
+        if addresses != (self._addresses, self._link_local):
+            self._addresses, self._link_local = addresses
             self._on_addresses()
 
     def _notice(self, part: str, changes: socket.socket) -> None:

@@ -21,7 +21,7 @@ from plait.agent.part import ConnectionPart, Part, Parts
 from plait.agent.switch.access import SwitchAccess, SwitchLink, version_problem
 from plait.compile import COOKIE_MARK, Touched
 from plait.flows.flow import Flow, Group, Meter, flow_key
-from plait.flows.pipeline import table_name
+from plait.flows.pipeline import Table, table_name
 from plait.intent.errors import counted
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import EventsLost, SwitchRefused, SwitchUnavailable
@@ -146,7 +146,7 @@ class FlowProgramming(Part):
         self._since_dump = []
         try:
             expected = len(self._engine.compiler.flows)
-            flows = await connection.dump_many_flows(expected, self._compact)
+            flows = unlearned(await connection.dump_many_flows(expected, self._compact))
             groups, meters = await groups_and_meters(connection)
             if not flows and expected > REFILL_PORTIONS * self._portion:
                 differences = await self._begin_refill(connection, groups, meters)
@@ -214,7 +214,7 @@ class FlowProgramming(Part):
         """Log and undo changes that other programs make to our flows."""
         async for event in connection.events():
             match event:
-                case ForeignFlowChange():
+                case ForeignFlowChange() if event.table != Table.AFFINITY:
                     self._repair_flow(event)
                 case ForeignGroupChange():
                     log.warning(
@@ -286,6 +286,12 @@ def _mod_text(mod: Mod) -> str:
 def actual(stats: FlowStats) -> ActualFlow:
     """A flow as the switch printed it, by its key."""
     return ActualFlow(flow_key(stats.table, stats.priority, stats.match), stats.instructions, stats.cookie)
+
+
+def unlearned(flows: list[ActualFlow]) -> list[ActualFlow]:
+    """Return the flows without those that the switch has added itself (`apps/affinity.py`)."""
+    learned = Table.AFFINITY.value
+    return [each for each in flows if each.key[0] != learned]
 
 
 async def groups_and_meters(connection: OpenFlowConnection) -> tuple[list[Group], list[Meter]]:

@@ -6,7 +6,8 @@ target's router hold.
 Rule 1: a claim at one host requires that no claim for all hosts exists; a claim for all hosts requires that
 no single host has the number.
 Rule 2: on the host uplink, a number that is claimed for other addresses of the host takes a spare one on the
-private link. The host's kernel then decides whether its addresses are free.
+private link. The host's kernel then decides whether its addresses are free. A routed port always takes a
+spare one, so that it leaves its number to the hosts' own addresses.
 """
 
 import random
@@ -34,14 +35,21 @@ from plait.intent.external.egress_routers import (
 )
 from plait.intent.external.floating import SharedFloatingIp, find_shared_floating
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import known_hosts
+from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
 from plait.intent.lookup.physical_networks import external_networks, load_external
 from plait.intent.objects import NamedObjects
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
-from plait.model.host_uplink import EVERY_ADDRESS, Listener, is_host_uplink, listen_addresses, listeners
+from plait.model.host_uplink import (
+    EVERY_ADDRESS,
+    ROUTED_PORTS,
+    Listener,
+    is_host_uplink,
+    listen_addresses,
+    listeners,
+)
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.services import Service
@@ -71,7 +79,7 @@ class PortNumber:
     """A port number to publish: `number` outside, `target` inside (None: the same).
 
     `name` is for people (None: the published port's id). `listen`: the addresses of the host that have the
-    port, on the host uplink; empty: all. `is_bound`: as in `Publication`.
+    port, on the host uplink; empty: all. `is_bound`, `routed_from`: as in `Publication`.
     """
 
     number: int
@@ -80,6 +88,7 @@ class PortNumber:
     name: str | None = None
     listen: tuple[str, ...] = ()
     is_bound: bool = False
+    routed_from: tuple[str, ...] = ()
 
     @property
     def inside(self) -> int:
@@ -213,6 +222,8 @@ class PublishedPorts(NamedObjects[Publication]):
             raise Invalid(f"floating IP {address} is not tied to one host", "leave out --host")
         if address is None and network is None:
             raise Invalid("a published port is on an external network", "name it, or a floating IP there")
+        if any(each.routed_from for each in wanted):
+            await refuse_older_agents(self.store, ROUTED_PORTS, "serve an address that it does not have")
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:
@@ -256,6 +267,7 @@ class PublishedPorts(NamedObjects[Publication]):
                     listen=each.listen,
                     host_number=None if each.number == asked.number else asked.number,
                     is_bound=each.is_bound,
+                    routed_from=each.routed_from,
                 )
                 absent, records_of_it = born(records_of(publication))
                 made.append(publication)
@@ -367,7 +379,7 @@ class PublishedPorts(NamedObjects[Publication]):
             others = earlier or (await self._listeners(network, each, host) if each.listen else [])
             is_beside = bool(others) and not _overlap(each.listeners, others)
             earlier.extend(each.listeners)
-            placed.append(await self._spare(network, each) if is_beside else each)
+            placed.append(await self._spare(network, each) if is_beside or each.routed_from else each)
         return placed
 
     async def _listeners(self, network: Network, wanted: PortNumber, host: str | None) -> Sequence[Listener]:

@@ -8,7 +8,7 @@ from msgspec import UNSET, UnsetType
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
-from plait.model.services import Affinity, Check, HealthCheck, Service, ServicePort
+from plait.model.services import Affinity, Check, HealthCheck, Orchestration, Service, ServicePort
 
 MAX_PORTS = 128
 """A client's host has a flow for each port, slot and IP version."""
@@ -39,6 +39,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     is_auxiliary: bool = False
     is_local: bool = False
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
+    orchestration: Orchestration | None = None
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):

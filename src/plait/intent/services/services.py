@@ -38,7 +38,15 @@ from plait.model.dns_names import names_of_service
 from plait.model.entities import ProjectObject
 from plait.model.external import Publication
 from plait.model.policy import Protocol
-from plait.model.services import CHOOSES_BACKENDS, Affinity, Backend, Declaration, Service, ServicePort
+from plait.model.services import (
+    CHOOSES_BACKENDS,
+    Affinity,
+    Backend,
+    Declaration,
+    Orchestration,
+    Service,
+    ServicePort,
+)
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 from plait.store.kinds import records_of
@@ -78,6 +86,7 @@ class Services(NamedObjects[Service]):
         aliases: tuple[str, ...] | UnsetType = UNSET,
         is_local: bool | UnsetType = UNSET,
         sticky_ports: tuple[tuple[Protocol, int], ...] | UnsetType = UNSET,
+        orchestration: Orchestration | UnsetType | None = UNSET,
     ) -> Service:
         """Change the given fields; `health` None: backends are not checked any more.
 
@@ -86,7 +95,7 @@ class Services(NamedObjects[Service]):
         aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
         changes = given(
             {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases, "is_local": is_local}
-            | {"sticky_ports": sticky_ports}
+            | {"sticky_ports": sticky_ports, "orchestration": orchestration}
         )
 
         async def make(failed: Failed) -> Plan[Service]:
@@ -183,6 +192,7 @@ class _Making:
             is_auxiliary=spec.is_auxiliary,
             is_local=spec.is_local,
             sticky_ports=spec.sticky_ports,
+            orchestration=spec.orchestration,
         )
         service_spec.check(service)
         if not fixed:

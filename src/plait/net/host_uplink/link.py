@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.model import host_uplink
+from plait.model.host_address import RESERVED
 from plait.model.host_uplink import GATEWAY, GATEWAY_MAC, PROXY
 from plait.model.topology import span
 from plait.model.view.records import RoutedSubnet
@@ -41,6 +42,7 @@ _USUAL_METRIC = {4: 0, 6: 1024}
 _SUBNET_METRIC = 20_000
 """Another program can add a route to the same prefix, and that route wins."""
 _MOST_ADDRESSES = 4
+_MOST_LINK_LOCAL = 16
 _LINKS_AND_ADDRESSES = 1, 5, 7, 9, 11, 24, 25
 """RTNLGRP_LINK, and IFADDR, ROUTE and NETCONF of both IP versions."""
 _OF_LINK, _OF_SETTINGS, _INDEX = (16, 17), (80, 81), 1
@@ -149,6 +151,12 @@ def public_addresses() -> tuple[str, ...]:
     found = [each.address for _, index in devices for each in lasting if each.device == index]
     of_version = ([each for each in found if (":" in each) == is_v6] for is_v6 in (False, True))
     return tuple(each for addresses in of_version for each in addresses[:_MOST_ADDRESSES])
+
+
+def link_local_addresses() -> tuple[str, ...]:
+    """Return the link-local IPv4 addresses of this host that endpoints may reach. Raises OSError."""
+    found = (each for each in own_addresses() if each.startswith("169.254.") and each not in RESERVED)
+    return tuple(sorted(found))[:_MOST_LINK_LOCAL]
 
 
 def own_addresses() -> set[str]:

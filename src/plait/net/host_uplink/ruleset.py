@@ -49,13 +49,14 @@ class Target(NamedTuple):
     """The address and port behind a published port, and the host's address that loopback clients get.
 
     If a routed endpoint `is_unfiltered`, the host's routed endpoints get that address, too, as on a bridge.
-    Security groups have to tell them from the host.
+    Security groups have to tell them from the host. `routed_from`: see `Publication`.
     """
 
     address: str
     number: int
     gateway: str
     is_unfiltered: bool = False
+    routed_from: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +79,7 @@ class Ruleset:
 
     def text(self) -> str:
         """Return a script that replaces the table's rules in one transaction."""
-        dnat = "fib daddr type local jump published", *self._docker_dns()
+        dnat = *self._routed_ports(), "fib daddr type local jump published", *self._docker_dns()
         chains = {
             "published": self._published(),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
@@ -127,7 +128,8 @@ class Ruleset:
 
     def _published(self) -> Iterator[str]:
         ports: dict[tuple[str, Protocol, str], list[int]] = {}
-        for at, (inside, number, *_) in sorted(self.published.items()):
+        own = ((at, to) for at, to in self.published.items() if not to.routed_from)
+        for at, (inside, number, *_) in sorted(own):
             with_port = f"[{inside}]:{number}" if ":" in inside else f"{inside}:{number}"
             target = inside if number == at.number else with_port
             ports.setdefault((at.address, at.protocol, target), []).append(at.number)
@@ -138,6 +140,19 @@ class Ruleset:
                 f"meta nfproto ipv{version}" if address == EVERY_ADDRESS[version] else f"{ip} daddr {address}"
             )
             yield f"{to} {protocol} dport {_set(numbers)} dnat {ip} to {target}"
+
+    def routed_addresses(self) -> set[str]:
+        """Return the addresses with published ports that the host need not have."""
+        return {at.address for at, to in self.published.items() if to.routed_from}
+
+    def _routed_ports(self) -> Iterator[str]:
+        for at, to in sorted(each for each in self.published.items() if each[1].routed_from):
+            version = version_of(at.address)
+            ip, inside = _IP[version], to.address if version == 4 else f"[{to.address}]"
+            asked = f"{ip} daddr {at.address} {at.protocol} dport {at.number}"
+            for clients in (each for each in to.routed_from if version_of(each) == version):
+                yield f"{asked} {ip} saddr {clients} dnat {ip} to {inside}:{to.number}"
+            yield f"{asked} drop"
 
     def _docker_dns(self) -> Iterator[str]:
         if self.docker_dns is not None:
