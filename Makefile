@@ -71,7 +71,7 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, containers, shapes, release, virtual or arm64: one kind)
+machines: deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, containers, shapes, release, virtual, kubeadm or arm64: one kind)
 	for kind in $(or $(KIND),manual containers shapes release virtual); do $(AS_ROOT) env KIND=$$kind KEEP=$(KEEP) RECORD=$(RECORD) scripts/machines || exit; done
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")

@@ -34,7 +34,7 @@ connect() { # $1: host
 power_on() { # $1: host; the status 133 asks for a reboot
     mkdir -p "$(cgroup_of "$1")"
     # shellcheck disable=SC2016
-    in_background "$1" env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network \
+    in_background "$1" env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY="${unified:-1}" SYSTEMD_NSPAWN_API_VFS_WRITABLE=network \
         sh -c 'echo $$ >"$0/cgroup.procs"; while "$@"; [ $? = 133 ]; do :; done' "$(cgroup_of "$1")" \
         systemd-nspawn --quiet --boot --directory="$place/$1" --machine="$run-$1" --register=no --keep-unit \
         --network-namespace-path="/run/netns/$run-$1" --bind=/dev/net/tun --capability=all \
