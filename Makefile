@@ -5,7 +5,7 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
-.PHONY: quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes openstack
+.PHONY: quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
@@ -68,7 +68,7 @@ coverage: ## Measure which lines the tests of check run; fails below the floor i
 	@scripts/setup dev
 	env $(IN_MEMORY) $(PYTEST) --cov $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 
-matrix: pythons switches stores databases engines speakers proxies kernel kubernetes openstack
+matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
 machines: deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, containers, shapes, release, virtual, kubeadm or arm64: one kind)
@@ -170,6 +170,11 @@ kernel:
 kubernetes:
 	@scripts/setup $(LAB_TESTS) docker podman kernel openssl:openssl
 	@$(AS_ROOT) scripts/kubernetes $(PYTEST_ARGS)
+
+# The guide to libvirt with real guests, a power failure and live migrations.
+libvirt:
+	@scripts/setup $(LAB_TESTS)
+	@root=$$($(AS_ROOT) scripts/libvirt) && $(AS_ROOT) env PLAIT_LIBVIRT=$$root $(PYTEST) --slow -n 0 tests/lab/libvirt $(PYTEST_ARGS)
 
 # plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
 openstack:

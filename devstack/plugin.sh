@@ -17,10 +17,6 @@ function configure_plait {
         iniset "$NEUTRON_CONF" DEFAULT dhcp_agent_notification false
         iniset "/$Q_PLUGIN_CONF_FILE" plait store "$PLAIT_STORE_URL"
     fi
-    if is_service_enabled n-api-meta; then
-        iniset "$NOVA_CONF" neutron service_metadata_proxy true
-        iniset "$NOVA_CONF" neutron metadata_proxy_shared_secret "$PLAIT_METADATA_SECRET"
-    fi
     if is_service_enabled o-api; then
         iniset "$OCTAVIA_CONF" api_settings enabled_provider_drivers plait:Plait
         iniset "$OCTAVIA_CONF" api_settings default_provider_driver plait

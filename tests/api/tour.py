@@ -132,6 +132,7 @@ USE = (
     Step("traffic", "", {"for": "10ms"}, "nodes"),
     Step("who", "web", {}, '"port":"web"'),
     Step("events", "", {}, '"web"'),
+    Step("port libvirt", "db-2", {}, "<interface"),
     Step("host-uplink show", "", {}, '"enabled"'),
     Step("suggest", fields={"traffic": [{"project": "default", "began": 0, "ended": 1}]}),
     Step("export", "", {}, "10.0.0.0/24"),

@@ -27,6 +27,7 @@ from plait.model.segments import DirectLink, DirectRange
 from plait.model.services import Check, HealthCheck
 from plait.model.view.numbering import renumber
 from plait.model.view.records import (
+    Arrival,
     Change,
     HostServices,
     LearnedAddresses,
@@ -59,6 +60,8 @@ def views(world: World) -> Iterator[tuple[str, View]]:
         "bare metal",
         _changed(view, [Change(Port, wired.id, replace(wired, is_bare_metal=True, device=None))]),
     )
+    expected = [Change(Port, wired.id, None), Change(Arrival, wired.id, Arrival(wired))]
+    yield "a machine arrives", _changed(stored["h1"].view("h1"), expected)
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
     yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))

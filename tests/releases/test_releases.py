@@ -165,6 +165,11 @@ def test_an_export_of_the_store_differs_in_nothing_from_it(plait: Cli, tmp_path:
     assert answer.code == 0, answer.out + answer.err
 
 
+def test_its_port_has_an_interface_for_libvirt(plait: Cli) -> None:
+    mac = plait.ok("port", "show", "web-1", "-o", "json").json["mac"]
+    assert f"<mac address='{mac}'/>" in plait.ok("port", "libvirt", "web-1").out
+
+
 def test_a_dump_of_the_store_loads_without_a_fault(plait: Cli, tmp_path: Path) -> None:
     other = f"--store=sqlite://{tmp_path}/other.db"
     assert plait("store", "dump", str(tmp_path / "dump")).code == 0
@@ -202,6 +207,6 @@ def test_the_last_view_opens_whole_and_compiles(release: Path, tmp_path: Path) -
 
 def test_every_reading_command_of_the_api_is_tried_here() -> None:
     reading = {each.command for each in RESOURCES if each.is_safe}
-    tried = (*READING, "export", "diff")
+    tried = (*READING, "export", "diff", "port libvirt")
     untried = {each for each in reading if not any(f"{line} ".startswith(f"{each} ") for line in tried)}
     assert {each for each in untried if not each.startswith((*NEED_AN_AGENT, *OF_NEWER_KINDS))} == set()

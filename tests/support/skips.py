@@ -14,7 +14,7 @@ _ACCEPTED = (
     # The kernel has or lacks a feature.
     r"\b(this|the) kernel\b|\bthe userspace datapath\b|\bbefore Linux \d",
     # Another target provides the program, and runs the test.
-    r"\bmake (chains|databases|engines|kubernetes|test-all|uplink)\b",
+    r"\bmake (chains|databases|engines|kubernetes|libvirt|test-all|uplink)\b",
     # The checkout is shallow or private.
     r"\bthis checkout\b",
     # The test does not apply to one of its parameters.

@@ -8,6 +8,7 @@ ovn.py        options for the same on OVN
 keystone.py   users
 nova.py       receives what Neutron reports to Nova, and has the metadata of machines
 machine.py    a virtual machine as the network sees it, and how Nova plugs it in
+daemons.py    other services, and RabbitMQ
 commands.py   the command `openstack`
 
 All listen on sockets in the lab's folder or on loopback. All processes are in the lab's journal, which ends

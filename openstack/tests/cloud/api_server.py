@@ -7,6 +7,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from plait.lab import netns
 from plait.lab.errors import LabError
 from plait.lab.journal import Journal
 from plait.lab.processes import spawn
@@ -37,7 +38,13 @@ class ApiServer:
         self._workers = int(os.environ.get(WORKERS, workers))
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
+        self._listeners = [self._listener]
         directory.mkdir()
+
+    def listen_in(self, namespace: str) -> None:
+        """Serve the same URL in a namespace, from the next start on."""
+        address = self._listener.getsockname()
+        self._listeners.append(netns.inside(namespace, lambda: socket.create_server(address)))
 
     def configure(self, file: str, options: Options) -> None:
         """Write a configuration file."""
@@ -54,7 +61,7 @@ class ApiServer:
             [
                 str(BIN / "pyuwsgi"),
                 f"--module={self._module}",
-                f"--http-socket=fd://{self._listener.fileno()}",
+                *(f"--http-socket=fd://{each.fileno()}" for each in self._listeners),
                 f"--processes={self._workers}",
                 "--threads=8",
                 f"--import={Path(__file__).with_name('tuning.py')}",
@@ -71,7 +78,7 @@ class ApiServer:
             journal=self._journal.path,
             log=self.log,
             env=env,
-            inherited=(self._listener.fileno(),),
+            inherited=tuple(each.fileno() for each in self._listeners),
         )
 
         def is_ready() -> bool:
@@ -79,7 +86,7 @@ class ApiServer:
                 raise LabError(f"{self.name} has ended: {self._last_lines()}")
             return self.log.read_text(errors="replace").count("WSGI app 0 ") >= self._workers
 
-        wait_until(is_ready, f"{self.name} answers", timeout_s=120)
+        wait_until(is_ready, f"{self.name} answers", timeout_s=300)
 
     def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
         """End the workers: in the midst of their requests, unless `number` is SIGTERM."""

@@ -121,7 +121,9 @@ def running(name: str, first: Options | None = None) -> Iterator[Cloud]:
     """
     with _parts(name) as (lab, database, ear):
         _start_agents(lab, ear)
-        neutron = Neutron(lab.directory, lab.journal, _options(lab, database, ear, _without_users(lab)))
+        neutron = Neutron(
+            lab.directory, lab.journal, neutron_options(lab, database, ear.url, _without_users(lab))
+        )
         neutron.override(first or {})
         neutron.migrate()
         neutron.run()
@@ -133,7 +135,9 @@ def running_on_ovn(name: str) -> Iterator[tuple[Cloud, LabOvn]]:
     """Yield a cloud as `running` does, on OVN. No host has an agent of Plait."""
     with _parts(name) as (lab, database, ear):
         ovn = LabOvn(lab)
-        neutron = Neutron(lab.directory, lab.journal, _options(lab, database, ear, _without_users(lab)))
+        neutron = Neutron(
+            lab.directory, lab.journal, neutron_options(lab, database, ear.url, _without_users(lab))
+        )
         neutron.override(on_ovn(ovn))
         neutron.migrate()
         neutron.run()
@@ -146,7 +150,9 @@ def running_with_users(name: str, first: Options | None = None) -> Iterator[tupl
     with _parts(name) as (lab, database, ear):
         _start_agents(lab, ear)
         keystone = Keystone(lab.directory, lab.journal, database.create("keystone"))
-        neutron = Neutron(lab.directory, lab.journal, _options(lab, database, ear, keystone.for_neutron))
+        neutron = Neutron(
+            lab.directory, lab.journal, neutron_options(lab, database, ear.url, keystone.for_neutron)
+        )
         neutron.override(first or {})
         neutron.migrate()
         keystone.run(neutron.url)
@@ -161,7 +167,7 @@ def _parts(name: str) -> Iterator[tuple[Lab, Database, nova.Nova]]:
         ear = stack.enter_context(nova.running(lab.host("h1")))
         database = Database(lab.directory, lab.journal)
         database.start()
-        stack.callback(_keep_logs, lab.directory)
+        stack.callback(keep_logs, lab.directory)
         yield lab, database, ear
 
 
@@ -183,7 +189,7 @@ def _into_rack(host: LabHost, datapath: str) -> str:
     return f"{rack}:{bridge}"
 
 
-def _keep_logs(directory: Path) -> None:
+def keep_logs(directory: Path) -> None:
     """Copy all logs into the folder $PLAIT_TEST_LOGS, if it is set."""
     if folder := os.environ.get("PLAIT_TEST_LOGS"):
         for log in directory.rglob("*.log"):
@@ -192,7 +198,7 @@ def _keep_logs(directory: Path) -> None:
             shutil.copyfile(log, copy)
 
 
-def _options(lab: Lab, database: Database, ear: nova.Nova, auth: Options) -> Options:
+def neutron_options(lab: Lab, database: Database, nova_url: str, auth: Options) -> Options:
     folder = lab.directory / "neutron"
     return {
         **auth,
@@ -206,7 +212,7 @@ def _options(lab: Lab, database: Database, ear: nova.Nova, auth: Options) -> Opt
         "database": {"connection": database.create("neutron")},
         "oslo_concurrency": {"lock_path": folder / "locks"},
         "quotas": {"quota_port": -1, "quota_router": -1},
-        "nova": {"auth_type": "none", "endpoint": ear.url},
+        "nova": {"auth_type": "none", "endpoint": nova_url},
         "ml2_type_vlan": {"network_vlan_ranges": f"{PHYSICAL}:1000:1999,rack1,rack2"},
         "plait": {"store": lab.settings.store_url},
     }

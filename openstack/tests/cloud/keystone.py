@@ -88,7 +88,10 @@ class Keystone(ApiServer):
         for role in ("admin", "service"):
             found = identity.find_role(role) or identity.create_role(name=role)
             identity.assign_project_role_to_user(project, user, found)
-        service = identity.create_service(name="neutron", type="network")
-        identity.create_endpoint(
-            service_id=service.id, interface="public", region_id="RegionOne", url=neutron
-        )
+        self.add_service("neutron", "network", neutron)
+
+    def add_service(self, name: str, kind: str, url: str) -> None:
+        """Put a service into the catalog."""
+        identity = self.connect().identity
+        service = identity.create_service(name=name, type=kind)
+        identity.create_endpoint(service_id=service.id, interface="public", region_id="RegionOne", url=url)

@@ -35,6 +35,23 @@ class TestTruth(WithPlait, ml2.Ml2PluginV2TestCase):
         at = {"binding:host_id": "host1", "device_owner": "compute:nova"}
         return str(self.cloud.create("port", network_id=self.network, **at, **fields)["id"])
 
+    def test_the_target_of_a_migration_keeps_the_port_until_nova_gives_up(self) -> None:
+        async def work(settler: Settler) -> None:
+            ports, audit, id = settler.plait.ports, Audit(settler), self.ports[0]
+            self.plugin.update_port(
+                self.context, id, {"port": {"binding:profile": {"migrating_to": "host2"}}}
+            )
+            assert await settler.settle(await audit.differing()) == {}
+            assert (await ports.set(id, host="host2")).migration == ("host1", "host2")
+            assert await audit.differing() == []
+
+            self.plugin.update_port(self.context, id, {"port": {"binding:profile": {}}})
+            assert await settler.settle(await audit.differing()) == {}
+            port = await ports.get(id)
+            assert (port.host, port.migration) == ("host1", ())
+
+        with_settler(self.hosts, work)
+
     def test_an_audit_fills_an_empty_store_and_mends_what_others_changed(self) -> None:
         async def work(settler: Settler) -> None:
             plait, audit = settler.plait, Audit(settler)

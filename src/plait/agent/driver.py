@@ -22,6 +22,8 @@ from plait.agent.frontend import Site
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import GatewayProbes, PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
+from plait.agent.machines.arrivals import Arrivals
+from plait.agent.machines.taps import MachineTaps
 from plait.agent.options.config import Config
 from plait.agent.part import Part, Parts, Task, UnderlayPart
 from plait.agent.planes import ReachPlanes
@@ -215,6 +217,7 @@ class Driver:
             self._database, FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
         )
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
+        parts.add(Arrivals(engine, self.store), MachineTaps(engine, is_local=access.is_local))
 
     def _wire_reports(self) -> None:
         """The records that are written under this host's name."""

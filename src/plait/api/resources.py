@@ -62,6 +62,7 @@ _CORE = (
     Resource("POST", _PORT + "/addresses", port["address add"]),
     Resource("DELETE", _PORT + "/addresses/{address}", port["address remove"]),
     Resource("GET", _PORT + "/who", who),
+    Resource("GET", _PORT + "/libvirt", port["libvirt"]),
     *collection(_ROUTER, router),
     Resource("POST", _ROUTER + "/interfaces", router["interface add"]),
     Resource("DELETE", _ROUTER + "/interfaces/{subnet:path}", router["interface remove"]),

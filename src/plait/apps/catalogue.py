@@ -3,6 +3,7 @@
 from plait.apps import (
     App,
     address_checks,
+    arrivals,
     assignment,
     balance,
     bare_metal,
@@ -129,6 +130,7 @@ APPS: tuple[App, ...] = (
     App(63, "routers elsewhere", "router", route.remote_routers),
     App(64, "remote prefixes", "remote prefix", route.remote_prefix),
     App(75, "subports", "station", port_security.subport, is_local=True),
+    App(79, "arrivals", "switch", arrivals.switch),
     App(117, "bare metal", "station", bare_metal.endpoint, is_local=True),
     App(150, "chains", _CHAIN, load("chains.flows:chain")),
     App(151, "ends of chains", "station", load("chains.flows:endpoint")),

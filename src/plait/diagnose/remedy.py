@@ -6,7 +6,7 @@ from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
 from plait.model.entities import Health, Port
-from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
+from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES, TAP_MAC, TAP_OFFLOADS
 from plait.model.faults import FaultKind
 from plait.model.openings import opening
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction
@@ -110,6 +110,13 @@ class Reports:
         """The container at a port has this fault. Its name is the port's first alias."""
         return self._find_report(port.host or "", kind, container=(*port.aliases, port.name)[0])
 
+    def of_machine(self, port: Port) -> str:
+        """The virtual machine at a port has an interface that loses packets."""
+        host = port.host or ""
+        return self._find_report(host, TAP_MAC, id=port.id) or self._find_report(
+            host, TAP_OFFLOADS, id=port.id
+        )
+
     def of_gateway(self, host: str, network: str, address: str) -> str:
         """The gateway of an external network, by its name, does not answer a host."""
         report = self._find_report(host, GATEWAY_SILENT, gateway=address, network=network)
@@ -122,6 +129,8 @@ class Reports:
         for problem in (*health.details, *health.problems):
             if (problem.code, problem.subject) == (kind.code, kind.subject.format(**subject)):
                 return problem.text
+        if kind not in _WITHOUT_CODES:
+            return ""
         beginning = _WITHOUT_CODES[kind].format(**subject)
         states = (part for _, state in health.components for part in state.split("; "))
         reports = (*states, *(problem.text for problem in health.problems if not problem.code))

@@ -318,9 +318,11 @@ async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by
     sender, entering = answer.source, answer.entering
     leaving = None if answer.there is None else answer.there.leaving
     entered = [port for port, _ in _ingress_ports(entering)]
-    hosts = [part.host for part in (sender, *entered, leaving, entering) if part is not None and part.host]
+    ends = [port for port in (sender, answer.target, *entered) if port is not None]
+    hosts = [part.host for part in (*ends, leaving, entering) if part is not None and part.host]
     reports = Reports(await records.healths(hosts))
     faults = [reports.of_container(port, NO_DEFAULT_ROUTE) for port in entered]
+    faults += map(reports.of_machine, ends)
     if sender is not None and is_by_name and (answer.target is None or answer.target.host != sender.host):
         fault = reports.of_container(sender, NO_REMOTE_NAMES)
         faults.append(fault and f"it is reachable only by its address: {fault}")

@@ -47,6 +47,7 @@ class Punt(IntEnum):
     TUNNEL_PROBE = 25
     MISSED = 26
     BACKEND_REFUSAL = 27
+    ARRIVAL = 29
     ASK = 30
     HINT = 31
     NAME = 40
@@ -88,7 +89,7 @@ _PACKETS_PER_S = {
 _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
-        *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE),
+        *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL),
     )
 )
 

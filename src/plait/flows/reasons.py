@@ -62,6 +62,7 @@ _OF_PUNT: dict[int, str] = {
     " if one gets it within 3 s, the sender gets the answer",
     Punt.MISSED: "the switch is still being filled; its host sends the flows for the receiver next",
     Punt.BACKEND_REFUSAL: "a backend refuses the connection: the client gets the refusal at its second try",
+    Punt.ARRIVAL: "its machine's port is still on another host: this host takes it after a migration",
     Punt.REFUSED: "not the port's own addresses",
     Punt.NEW_SENDER: "its sender's address is not known yet: its host learns it",
     Punt.FRAGMENT: "it is a fragment, of which only the first has a port: its host finds out which",

@@ -26,14 +26,15 @@ import structlog
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.agent.replica.scope import is_attached
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Tap, Veth
 from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
 from plait.frontends.engines.reconciler import ContainerReconciler
+from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import leads_out, publish
-from plait.intent import IntentError, NotUp, PortSpec
-from plait.intent.external.publishing import PortNumber
+from plait.intent import IntentError, NotUp
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import DEFAULT_PROJECT, Endpoint, Network, Port, PortState, PortStatus
+from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.net import links
@@ -42,9 +43,6 @@ from plait.net.threads import to_its_end
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Store, StoreError
-
-REMEMBERED = 4096
-"""The number of removed ports whose addresses are remembered."""
 
 log = structlog.get_logger("plait.attachments")
 
@@ -68,80 +66,6 @@ _NO_OWNER = -1
 def plug_key(project: str, name: str) -> str:
     """Return the key of an endpoint of `plait port plug`."""
     return f"port/{project}/{name}"
-
-
-class FormerAddresses:
-    """Removed ports by device, the oldest first: a restarted container gets its addresses again.
-
-    They are a preference, not a claim: another port may take them, and an agent that restarts forgets them.
-    """
-
-    def __init__(self) -> None:
-        self._removed: dict[str, Port] = {}
-
-    def remember(self, device: str, port: Port) -> None:
-        """Note that the port of a device was removed."""
-        self._removed.pop(device, None)
-        self._removed[device] = port
-        if len(self._removed) > REMEMBERED:
-            del self._removed[next(iter(self._removed))]
-
-    def take(self, device: str) -> tuple[str, ...]:
-        """Return the former addresses of a device, and forget them."""
-        port = self._removed.pop(device, None)
-        return () if port is None else port.ips
-
-    def devices_by_name(self, network: str) -> dict[str, str]:
-        """Return the last device of each container in a network, in the order of their removal.
-
-        A container's name is its port's first alias: the port's own name has to be unique in the project.
-        """
-        found: dict[str, str] = {}
-        for device, port in self._removed.items():
-            if port.network == network and port.aliases:
-                found.pop(port.aliases[0], None)
-                found[port.aliases[0]] = device
-        return found
-
-
-class Veth(msgspec.Struct, frozen=True, kw_only=True):
-    """A pair of interfaces, one of them the endpoint's.
-
-    In `namespace` (a name or path) it is set up. Without one it stays on the host under this name, for a
-    caller that moves it into a container and configures it by `Attached.config`.
-    """
-
-    interface: str = "eth0"
-    namespace: str | None = None
-
-
-class Tap(msgspec.Struct, frozen=True, kw_only=True):
-    """The interface of a virtual machine, which `owner` (a user id) may open besides root."""
-
-    owner: int | None = None
-
-
-class AttachmentSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The wanted state of an endpoint. `port` names neither host nor device: both follow from the attachment.
-
-    `published`: port numbers of this host, on the network `external`, that are forwarded to the endpoint.
-    `is_owned`: the port is a fact of this host, which does not wait for the store (`agent/replica`).
-    """
-
-    port: PortSpec
-    project: str = DEFAULT_PROJECT
-    link: Veth | Tap = Veth()
-    published: tuple[PortNumber, ...] = ()
-    external: str | None = None
-    is_owned: bool = False
-
-
-class Attached(msgspec.Struct, frozen=True, kw_only=True):
-    """An attached endpoint: its port, the host's end of its link, and the configuration of its own end."""
-
-    port: Port
-    device: str
-    config: InterfaceConfig
 
 
 class Attachments(Part):

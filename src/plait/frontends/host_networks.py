@@ -23,7 +23,8 @@ import structlog
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
+from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
 from plait.intent import PortSpec
 from plait.intent.errors import Taken
 from plait.model.addresses import HOST_MACS, is_host_mac

@@ -21,7 +21,8 @@ import plait
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, Attachments, AttachmentSpec, Veth
+from plait.frontends.attachment_spec import AttachmentSpec, Veth
+from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.cni.request import is_domain, port_name
 from plait.frontends.endpoint_config import refuse_small_mtu
 from plait.frontends.engines import labels, options

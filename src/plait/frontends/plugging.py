@@ -7,7 +7,8 @@ import msgspec
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec, Tap, Veth, plug_key
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Tap, Veth
+from plait.frontends.attachments import REFUSALS, Attachments, plug_key
 from plait.intent import PortSpec
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT

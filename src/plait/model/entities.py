@@ -468,6 +468,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     `foreign_networks`: the names of its container's networks that are not Plait's; `has_foreign_egress`: one
     of them is not internal. `is_secondary`: Docker prefers the default route of another of its ports.
     `tap_owner`: its device is a tap that its agent keeps, for this user id; -1: for no particular user.
+    `migration`: the source and the target host of its machine's live migration; either may take the port.
     """
 
     kind: ClassVar[str] = "port"
@@ -506,6 +507,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     has_foreign_egress: bool = False
     is_secondary: bool = False
     tap_owner: int | None = None
+    migration: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -517,6 +519,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
             checks.multicast(group)
         if self.host is not None:
             checks.name(self.host, "host")
+        for host in self.migration:
+            checks.name(host, "host")
         if self.device is not None:
             checks.device(self.device)
         if (self.parent is None) != (self.vlan is None):

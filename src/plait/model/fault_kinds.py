@@ -171,6 +171,39 @@ MTU_KEPT = _warning(
     "port {port!r} keeps its MTU of {mtu}, but its network now has {new_mtu}, so it depends on ICMP errors",
     "unplug it and plug it in again",
 )
+_NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}' prints"
+TAP_MAC = FaultKind(
+    "machine-mac",
+    "the machine at port {port!r} has the MAC {found} instead of {mac}, so its frames are dropped",
+    _NEW_INTERFACE,
+    subject="{id}",
+)
+TAP_OFFLOADS = FaultKind(
+    "machine-offloads",
+    "the machine at port {port!r} uses checksum offload, so its TCP and UDP fail on the userspace datapath",
+    _NEW_INTERFACE + ", or use the kernel's datapath",
+    subject="{id}",
+)
+MACHINE_MTU = _warning(
+    "machine-mtu",
+    "network {network!r} of a machine asks for an MTU of {asked}, but the hosts carry only {mtu}",
+    "set the network's MTU to {mtu}; with OpenStack, also lower path_mtu for new networks",
+)
+TAP_WITHOUT_PORT = FaultKind(
+    "machine-without-port",
+    "the machine at device {device} names port {port}, which is deleted or has another device",
+    "give the machine the interface that 'plait port libvirt PORT' prints",
+)
+MACHINE_TWICE = FaultKind(
+    "machine-twice",
+    "a machine sends from port {port!r}, which is in use on host {host!r}",
+    "stop one of the two machines, or give it a port of its own",
+)
+PORT_NOT_MOVED = FaultKind(
+    "port-not-moved",
+    "port {port} can't follow its machine to this host ({error})",
+    "remove that cause, and the agent moves the port",
+)
 BACKENDS_UNCHECKED = FaultKind(
     "health-checks",
     "backends can't be checked ({error})",

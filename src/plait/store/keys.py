@@ -68,6 +68,9 @@ bound = KeyPattern[str, str]("bound/{host}/{id}")
 """A copy of a port below its host. The ports of one host are its agent's starting point."""
 BOUND = bound.prefix()
 
+migrating = KeyPattern[str, str]("migrating/{host}/{id}")
+"""A copy of a port below each host of its `migration`."""
+
 annex = KeyPattern[str, str]("{kind}/{port}/info")
 """An annex of a port (`PortAnnex`), whose folder only the port's host follows."""
 

@@ -187,6 +187,7 @@ _CORE = (
 
     # -- Copies below the prefixes that agents follow
     RecordKind(keys.bound.pattern, COPY | BUNDLED, Port, view_id="{id}"),
+    RecordKind(keys.migrating.pattern, COPY | BUNDLED, Port),
     RecordKind(keys.router_on_network.pattern, COPY | BUNDLED, RouterInterface),
     RecordKind(keys.service_on_network.pattern, COPY | BUNDLED),
     RecordKind(keys.floating_of_network.pattern, COPY | BUNDLED, FloatingAddress,

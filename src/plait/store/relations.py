@@ -73,6 +73,8 @@ def of_port(port: Port) -> Derived:
         yield keys.address_pairs(port.network, port.id), msgspec.json.encode(port.address_pairs).decode()
     if port.parent is not None:
         yield keys.used(port.parent, SUBPORT, str(port.vlan)), port.id
+    for host in port.migration:
+        yield keys.migrating(host, port.id), port
     if port.host is not None:
         yield keys.bound(port.host, port.id), port
         if port.device is not None:

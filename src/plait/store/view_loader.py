@@ -31,7 +31,7 @@ from plait.model.external import FloatingAddress
 from plait.model.policy import Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.needs import Needs, RouterAddress, needs
-from plait.model.view.records import Change, Key, KeyKind, Uplinks
+from plait.model.view.records import Arrival, Change, Key, KeyKind, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import View
 from plait.store import keys
@@ -301,7 +301,8 @@ class GroupSource(Source):
 
     @staticmethod
     def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
-        return loader.view.sets("ports of group")
+        expected = (group for each in loader.view.all(Arrival) for group in each.port.groups)
+        return (*loader.view.sets("ports of group"), *expected)
 
     @staticmethod
     def named_by(record: object) -> Iterable[str]:

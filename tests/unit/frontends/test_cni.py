@@ -11,7 +11,7 @@ from typing import IO, Any
 import pytest
 
 from plait.agent.api.calls import listening
-from plait.frontends.attachments import Attached, Veth
+from plait.frontends.attachment_spec import Attached, Veth
 from plait.frontends.cni.calls import added
 from plait.frontends.cni.request import VERSIONS, CniError, CniRequest, read, spec_of
 from plait.frontends.endpoint_config import Dns, InterfaceConfig

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from plait.frontends.attachments import Veth
+from plait.frontends.attachment_spec import Veth
 from plait.frontends.netavark import PodmanContainer, PodmanNetwork, numbers_of, refuse_unfit, spec_of
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol

@@ -38,7 +38,7 @@ def test_each_call_gives_the_values_of_its_templates() -> None:
     for module in [module for name, module in sys.modules.items() if name.startswith("plait.")]:
         for name, kind in vars(module).items():
             if isinstance(kind, FaultKind):
-                parts = Formatter().parse(kind.text + kind.remedy)
+                parts = Formatter().parse(kind.text + kind.remedy + kind.subject)
                 fields.setdefault(name, []).append({field for _, field, _, _ in parts if field})
     texts = (path.read_text() for path in ROOT.glob("src/**/*.py"))
     trees = (ast.parse(text) for text in texts if re.search(r"fault_kinds|faults", text))

@@ -48,7 +48,7 @@ _SPEC = tuple(
     name for name in PortSpec.__struct_fields__ if name in Port.__struct_fields__ and name != "addresses"
 )
 _SETTINGS = tuple(name for name in PortSettings.__annotations__ if name not in ("name", "addresses"))
-_PLACE = ("host", "device", "parent", "vlan")
+_PLACE = ("host", "device", "parent", "vlan", "migration")
 """Settings that Plait checks against each other."""
 
 
@@ -146,7 +146,7 @@ class PortKind(LimitedKind[PluggedPort]):
                 ),
                 sequence=0,
                 parent=parents.get(port.parent),
-                host=port.host if port.parent is None else None,
+                host=_bound_host(port),
             )
             for port in ports
         }
@@ -256,6 +256,7 @@ def port_of(row: Row) -> PluggedPort:
         ),
         host=served_by or row[portbindings.HOST_ID] or None if parent is None else None,
         device=_device(row) if parent is None and served_by is None else None,
+        migration=_migration(row) if parent is None and served_by is None else (),
         is_bare_metal=served_by is not None,
         parent=None if parent is None else parent["id"],
         vlan=row.get("vlan"),
@@ -283,6 +284,8 @@ def _settings(before: Port, after: Port) -> Any:
     settings = changes(before, after, _SETTINGS)
     if after.parent is None:
         settings.pop("vlan", None)  # it goes with the parent
+        if "migration" in settings:
+            settings["host"] = after.host  # The target may have taken the port before the migration failed.
     if before.addresses != after.addresses:
         settings["addresses"] = after.ips
     return settings
@@ -373,6 +376,19 @@ def _is_bound(row: Row) -> bool:
     # A machine from before Plait is in the integration bridge, and its driver is not loaded any more.
     is_left = row[portbindings.VIF_TYPE] == portbindings.VIF_TYPE_OVS
     return DRIVER in drivers or (is_left and drivers.isdisjoint(cfg.CONF.ml2.mechanism_drivers))
+
+
+def _migration(row: Row) -> tuple[str, ...]:
+    """Return the source and the target of a live migration, from Nova's note until it binds the target."""
+    source, target = row.get(portbindings.HOST_ID), (row.get(portbindings.PROFILE) or {}).get("migrating_to")
+    return (source, target) if source and target and isinstance(target, str) and target != source else ()
+
+
+def _bound_host(port: Port) -> str | None:
+    """Return the host of a port's binding. The target of a migration takes the port before Neutron knows."""
+    if port.parent is not None:
+        return None
+    return port.migration[0] if port.host in port.migration else port.host
 
 
 def _device(row: Row) -> str | None:

@@ -135,6 +135,8 @@ class PlaitMechanismDriver(api.MechanismDriver):
         if context.current[portbindings.VNIC_TYPE] != portbindings.VNIC_NORMAL:
             return
         agents = context.host_agents(AGENT_TYPE)
+        if not agents:
+            _log_unknown_host(context)
         if not agents or not (agents[0]["alive"] or sync.worker.is_store_away):
             return
         for segment in context.segments_to_bind:
@@ -170,6 +172,18 @@ def _claim(port: Mapping[str, Any]) -> tuple[object, ...]:
     """Return all of a port that decides which addresses it claims; most updates change only its status."""
     fixed = frozenset(each["ip_address"] for each in port["fixed_ips"])
     return port["device_owner"], port.get(portbindings.HOST_ID), fixed, frozenset(claims.values_of(port))
+
+
+def _log_unknown_host(context: api.PortContext) -> None:
+    """Warn if Nova and Plait name a host differently: one with its domain, and the other without."""
+    agents = directory.get_plugin().get_agents(get_admin_context(), filters={"agent_type": [AGENT_TYPE]})
+    for name in (each["host"] for each in agents):
+        if name.partition(".")[0].lower() == context.host.partition(".")[0].lower():
+            log.warning(
+                "port %s is not bound: Plait has no host %r, but one called %r: "
+                "set option host to the same name in plait.toml and nova.conf",
+                *(context.current["id"], context.host, name),
+            )
 
 
 def _fits(context: api.PortContext, segment: Mapping[str, Any]) -> bool:

@@ -99,6 +99,7 @@ class IntentFeed(Part):
         # Until these are read, they keep the state cache's external networks and routers in the view.
         self._loader.open(self._always_wanted)
         engine.on_dirty(self._follow_uplinks, endpoints=False)
+        engine.on_dirty(self._follow_arrivals, endpoints=False)
         engine.on_dirty(self._follow_new_networks, endpoints=False)
         engine.gate.wait_for(PortsSource.named(engine.view.host), HOSTS)
         if can_have_host_uplink:
@@ -132,6 +133,10 @@ class IntentFeed(Part):
         """Keep the gate closed until the external networks are read, too."""
         if Key("uplinks", "") in dirty:
             self._engine.gate.wait_for(*(kind.named(id) for kind, id in self._of_uplinks))
+            self._follower.recompute()
+
+    def _follow_arrivals(self, dirty: set[Key]) -> None:
+        if Key("arrivals", "") in dirty:
             self._follower.recompute()
 
     def _needs(self) -> Needs:

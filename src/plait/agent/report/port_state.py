@@ -28,6 +28,8 @@ class PortVerdict(msgspec.Struct, frozen=True):
 
 
 GONE = PortVerdict(None, None)
+NO_INTERFACE = "waiting for an interface"
+"""The beginning of a reason that other hosts act on (`machines/arrivals.py`), so it must not change."""
 
 
 class PortEvaluator:
@@ -75,9 +77,7 @@ class PortEvaluator:
                 # The device was plugged in a moment ago: the switch will report its number or a problem.
                 return None
             wanted = id if port.name == id else f"{id} or {port.name}"
-            return self._not_up(
-                port, PortState.DOWN, f"waiting for an interface with external_ids:iface-id={wanted}"
-            )
+            return self._not_up(port, PortState.DOWN, f"{NO_INTERFACE} with external_ids:iface-id={wanted}")
         network, endpoint = view.get(Network, port.network), view.endpoint(id)
         if network is None or endpoint is None or not self.is_switch_ready:
             return None

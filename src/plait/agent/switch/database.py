@@ -4,7 +4,7 @@
     ovsdb: port numbers, problems --> attachments, tunnels --> engine
 
 Interfaces that another program attached (a hypervisor, say) are used as they are. Their external_ids:iface-id
-is the port's id or its name: hypervisors write the id that their own system gave the port.
+is the port's id, its UUID (`model/libvirt.py`), or its name: Nova writes the id that Neutron gave the port.
 """
 
 import asyncio
@@ -27,9 +27,10 @@ from plait.agent.switch.vlans import Vlans
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model import fault_kinds
-from plait.model.entities import Network, Port
+from plait.model.entities import Port
+from plait.model.libvirt import port_in
 from plait.model.messages import Message
-from plait.model.view.records import Attachment, Change, HostServices, Key, Uplinks
+from plait.model.view.records import Arrival, Attachment, Change, HostServices, Key, Uplinks
 from plait.net import endpoint_mtu
 from plait.net.isolation import seal
 from plait.net.ovsdb import ConnectionLost
@@ -104,6 +105,8 @@ class SwitchDatabase(Part):
         self._dirty: set[str] = set()
         self._all_dirty = True
         self._requested: dict[str, PlugRequest] = {}
+        self._expected: dict[str, str] = {}
+        """The ids of the ports of `Arrival`, by name."""
         self._refused: dict[str, str] = {}
         self._unsealed: set[str] = set()
         self._is_userspace = False
@@ -116,10 +119,14 @@ class SwitchDatabase(Part):
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        self._dirty.update(key.id for key in dirty if key.kind in ("port", "subports"))
+        self._dirty.update(key.id for key in dirty if key.kind in ("port", "subports", "arrival"))
         self._all_dirty |= any(key.kind in ("network", "room") for key in dirty)
         self._wake.set()
         named = [key.id for key in dirty if key.kind in ("port", "ports by name")]
+        if Key("arrivals", "") in dirty:
+            expected = {arrival.port.name: arrival.port.id for arrival in self._engine.view.all(Arrival)}
+            named += (*self._expected, *expected)
+            self._expected = expected
         if self._vswitch is not None and self._vswitch.ask_again(named):
             self._engine.gate.wait_again(SOURCE)
 
@@ -127,7 +134,9 @@ class SwitchDatabase(Part):
         """Return the id of the port that an iface-id names; the iface-id itself if that is unclear."""
         view = self._engine.view
         named = view.members("ports by name", iface_id)
-        return next(iter(named)) if len(named) == 1 and view.get(Port, iface_id) is None else iface_id
+        if view.get(Port, iface_id) is not None or len(named) > 1:
+            return iface_id
+        return port_in(iface_id) or next(iter(named), None) or self._expected.get(iface_id, iface_id)
 
     def problem(self, port: Port) -> str | None:
         """Return why the port's device could not be attached; None if there is no problem."""
@@ -388,8 +397,8 @@ class SwitchDatabase(Part):
             everything, self._all_dirty = self._all_dirty, False
             to_check, self._dirty = self._dirty, set()
             if everything:
-                ports = self._engine.view.all(Port)
-                to_check = {port.id for port in ports} | vswitch.owned_port_ids() | requested.keys()
+                view = self._engine.view
+                to_check = {*view.ids(Port), *view.ids(Arrival), *vswitch.owned_port_ids(), *requested}
             wanted = {id: request for id in to_check if (request := self._wanted_request(id)) is not None}
             gone = sorted(to_check - wanted.keys())
             for id in gone:
@@ -479,25 +488,16 @@ class SwitchDatabase(Part):
             log.error("device is not sealed, its endpoint may reach this host", device=device, reason=reason)
 
     def _wanted_request(self, id: str) -> PlugRequest | None:
-        """An own port that names a device, whose MTU waits until the network is known; or a subport."""
+        """An own or expected port that names a device, whose MTU waits for its network; or a subport."""
         view = self._engine.view
         port = view.get(Port, id)
+        if port is None and (arrival := view.get(Arrival, id)) is not None:
+            port = arrival.port
         if port is not None and port.has_patch_ports:
             return PlugRequest(id, subport_device(id), is_subport=True)
         if port is None or port.device is None:
             return None
-        mtu_bytes = self._mtu_bytes(port)
-        if mtu_bytes is not None:
-            # The device's MTU fits the packets of all its ports.
-            subports = (
-                subport for subport in view.members("subports", id).values() if isinstance(subport, Port)
-            )
-            mtu_bytes = max([mtu_bytes, *(self._mtu_bytes(subport) or 0 for subport in subports)])
-        return PlugRequest(id, port.device, mtu_bytes, self._io)
-
-    def _mtu_bytes(self, port: Port) -> int | None:
-        network = self._engine.view.get(Network, port.network)
-        return None if network is None else self._engine.view.mtu_bytes(network)
+        return PlugRequest(id, port.device, view.device_mtu_bytes(port), self._io)
 
 
 def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:

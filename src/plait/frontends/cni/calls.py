@@ -9,7 +9,8 @@ import msgspec
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, Attached, Attachments, AttachmentSpec
+from plait.frontends.attachment_spec import Attached, AttachmentSpec
+from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.cni.request import (
     VERSIONS,
     CniError,

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from plait.frontends.attachments import AttachmentSpec, Veth
+from plait.frontends.attachment_spec import AttachmentSpec, Veth
 from plait.frontends.engines.labels import remedy_for_key
 from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from plait.frontends.attachments import Attached
+from plait.frontends.attachment_spec import Attached
 from plait.frontends.connectivity import exchanges
 from plait.frontends.connectivity.exchanges import STREAM_BYTES, WrongAnswer
 from plait.intent.connectivity import ExternalAccess

@@ -18,7 +18,8 @@ import structlog
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachments import REFUSALS, TROUBLE, Attached, Attachments, AttachmentSpec, Veth
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
+from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
 from plait.frontends.connectivity import exchanges
 from plait.frontends.connectivity.checks import ConnectivityChecks
 from plait.frontends.connectivity.exchanges import INTERFACE

@@ -25,7 +25,8 @@ from enum import Enum, auto
 from ipaddress import ip_network
 
 from plait.agent.frontend import Site
-from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
+from plait.frontends.attachments import Attachments
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.protocol import Interface
 from plait.frontends.docker.starting import StartingContainers

@@ -8,7 +8,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.attachments import Attached, Attachments, AttachmentSpec
+from plait.frontends.attachment_spec import Attached, AttachmentSpec
+from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, free_names
 from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import ContainerSettings

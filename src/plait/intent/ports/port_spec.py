@@ -53,6 +53,7 @@ class PortSettings(TypedDict, total=False):
     foreign_networks: tuple[str, ...]
     has_foreign_egress: bool
     is_secondary: bool
+    migration: tuple[str, ...]
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -102,6 +103,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_foreign_egress: bool = False
     is_secondary: bool = False
     tap_owner: int | None = None
+    migration: tuple[str, ...] = ()
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -189,5 +191,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "foreign_networks": None,
     "has_foreign_egress": None,
     "tap_owner": None,
+    "migration": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

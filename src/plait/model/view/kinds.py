@@ -17,6 +17,7 @@ from plait.model.slots import slots_of
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.indexes import number_outside, twins
 from plait.model.view.records import (
+    Arrival,
     Attachment,
     Claim,
     CollectorPorts,
@@ -242,6 +243,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     RoutedSubnet: ViewKind("routed subnet", "routed-subnet", is_own=True),
     Throttle: ViewKind("restraint", "restraint", is_own=True),
     OnDemandNetwork: ViewKind("asking", "asking", _of_asking),
+    Arrival: ViewKind("arrival", sets=lambda _: (Key("arrivals", ""),)),
     Observed: ViewKind("observed"),
     # The state of the switch, which is always read again.
     Tunnels: ViewKind("tunnels"),

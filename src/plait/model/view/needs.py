@@ -27,6 +27,7 @@ from plait.model.routers import Peering, Router, StaticRoute
 from plait.model.services import Backend, Service
 from plait.model.topology import Span, span
 from plait.model.view.hooks import FEATURE_VIEW
+from plait.model.view.records import Arrival
 from plait.model.view.view import View
 
 _EVERYTHING = (Span(4, 0, 0), Span(6, 0, 0))
@@ -82,7 +83,8 @@ def needs(
 
 def routing_needs(view: View, places: Callable[[str], Iterable[RouterAddress]]) -> Needs:
     """Return the routers that the packets of own ports may pass, and the networks that they lead to."""
-    return _routing_of(view, places, frozenset(view.sets("ports of network")))
+    expected = (each.port.network for each in view.all(Arrival))
+    return _routing_of(view, places, frozenset(view.sets("ports of network")).union(expected))
 
 
 def _routing_of(view: View, places: Callable[[str], Iterable[RouterAddress]], own: frozenset[str]) -> Needs:

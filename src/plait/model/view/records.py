@@ -10,7 +10,7 @@ import msgspec
 
 from plait.features import FeatureKey
 from plait.model.collectors import Collector
-from plait.model.entities import Network, Transport
+from plait.model.entities import Network, Port, Transport
 from plait.model.observation import Cause, Observation
 from plait.model.segments import DirectLink
 
@@ -18,6 +18,7 @@ _CoreKey = Literal[
     # Single things.
     "address entry",
     "address group",
+    "arrival",
     "asking",
     "attachment",
     "backend",
@@ -55,6 +56,7 @@ _CoreKey = Literal[
     "withheld",
     # Sets of things: see `indexes.py`.
     "annexes",
+    "arrivals",
     "asked networks",
     "backends",
     "backends at address",
@@ -140,6 +142,12 @@ class Attachment(msgspec.Struct, frozen=True, gc=False):
 
     port: str
     ofport: int
+
+
+class Arrival(msgspec.Struct, frozen=True, gc=False):
+    """A port whose machine is expected on this host. The host reads what the port will need."""
+
+    port: Port
 
 
 class Subscription(msgspec.Struct, frozen=True, gc=False):

@@ -492,6 +492,13 @@ class View:
             return min(network.mtu_bytes, self._direct_room)
         return self.tunnel_mtu_bytes(network) if network.physical is None else uplink_mtu_bytes(network)
 
+    def device_mtu_bytes(self, port: Port) -> int | None:
+        """The MTU that fits the packets of a port and its subports; None until its network's is known."""
+        subports = (each for each in self.members("subports", port.id).values() if isinstance(each, Port))
+        networks = (self.get(Network, each.network) for each in (port, *subports))
+        sizes = [None if each is None else self.mtu_bytes(each) for each in networks]
+        return sizes[0] and max(filter(None, sizes))
+
     def tunnel_mtu_bytes(self, network: Network) -> int | None:
         """The largest packet of `network` that every live host carries; None while no host is known."""
         limits = [size for size in (network.mtu_bytes, self._room[network.transport]) if size is not None]

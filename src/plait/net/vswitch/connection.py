@@ -8,7 +8,7 @@ ends; connect again and repeat the requests.
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 from msgspec import UNSET, UnsetType
@@ -22,7 +22,7 @@ from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
 from plait.net.vswitch.peers import peer_ofports, peers_up, plan_peers
-from plait.net.vswitch.plan import PlugPlan, plan_bridge, plan_plug, plan_records, plan_unplug
+from plait.net.vswitch.plan import PlugPlan, correction, plan_bridge, plan_plug, plan_records, plan_unplug
 from plait.net.vswitch.report import Report
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
 from plait.net.vswitch.types import (
@@ -201,6 +201,16 @@ class Vswitch:
         """Return the device by which a port is attached; None if it is not."""
         found = self._report.attachments.current.get(port_id)
         return None if found is None else found.device
+
+    def interface_of(self, port_id: str) -> Interface | None:
+        """Return the interface by which a port is attached; None if it is not."""
+        return self._index.interfaces.get(self.device_of(port_id) or "")
+
+    async def set_mtus(self, devices: Mapping[str, int]) -> None:
+        """Have the switch give these devices these MTUs. Raises OvsdbError, ConnectionLost."""
+        await self._write(
+            lambda: [correction({"name": name, "mtu_request": devices[name]}) for name in devices]
+        )
 
     def ask_again(self, iface_ids: Iterable[str]) -> bool:
         """Ask `port_of` about these again; return whether an interface belongs to another port now."""

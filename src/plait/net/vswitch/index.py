@@ -259,6 +259,8 @@ class SwitchIndex:
             ifindex=_int(row.get("ifindex")),
             recorded_ifindex=_recorded_ifindex(None if port is None else self._ports.get(port)),
             vlan=_int(None if port is None else self._ports.get(port, {}).get("tag")),
+            foreign_id=foreign,
+            attached_mac=str(external_ids.get("attached-mac", "")).lower() or None,
         )
 
 

@@ -265,6 +265,9 @@ class Interface:
     recorded_ifindex: int | None = None
     vlan: int | None = None
     """The VLAN of its port, if that is an access port; 0: untagged frames."""
+    foreign_id: str | None = None
+    attached_mac: str | None = None
+    """The iface-id and the machine's MAC, as a hypervisor wrote them."""
 
     @property
     def is_attached(self) -> bool:

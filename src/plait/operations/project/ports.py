@@ -16,8 +16,9 @@ from plait.intent import Intent, PortSpec
 from plait.intent.errors import Ambiguous, NotFound, some
 from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
+from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import ATTACHED_DEVICE, Port, PortState
+from plait.model.entities import ATTACHED_DEVICE, LiveHost, Port, PortState
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import (
@@ -58,6 +59,12 @@ class PortAddresses(NamedRow):
     """A port with all its addresses, the newest last."""
 
     addresses: list[str]
+
+
+class LibvirtInterface(NamedRow):
+    """A port with its element for a domain of libvirt."""
+
+    xml: str
 
 
 async def _rows(intent: Intent, ports: Sequence[Port]) -> list[PortRow]:
@@ -263,6 +270,37 @@ async def delete(context: Context, refs: tuple[str, ...]) -> Result[list[PortRow
     rows = await _rows(context.intent, found)
     await context.intent.ports.delete_all(found)
     return PORTS.deleted(rows)
+
+
+@port.operation("libvirt", "plait port libvirt vm-1")
+@PORTS.argument
+@click.option("--bridge", metavar="NAME", default="br-int", show_default=True, help="The agents' bridge.")
+async def libvirt(context: Context, port: str, bridge: str) -> Result[LibvirtInterface]:
+    """Print the interface element that connects a machine of libvirt to a port.
+
+    A port without a device then follows its machine to the host where it starts or migrates to.
+    """
+    from plait.model.libvirt import interface_xml
+    from plait.model.view.records import Change
+    from plait.model.view.view import View
+    from plait.net.vswitch.types import USERSPACE
+
+    checks.device(bridge)
+    intent, view = context.intent, View("")
+    found = await intent.lookup.one(port)
+    if found.has_patch_ports or found.namespace or found.workload or found.of_device:
+        raise Invalid(
+            f"port {found.name!r} can't have a machine's tap", "create one with 'plait port create'"
+        )
+    hosts = [each.live for each in await intent.hosts.list() if each.live is not None]
+    view.apply(Change(LiveHost, each.name, each) for each in hosts)
+    xml = interface_xml(
+        found,
+        bridge=bridge,
+        mtu_bytes=view.mtu_bytes(await intent.networks.get(found.network)),
+        has_offloads=bool(hosts) and all(each.datapath != USERSPACE for each in hosts),
+    )
+    return Result(LibvirtInterface(name=found.name, id=found.id, xml=xml), xml.splitlines())
 
 
 address = port.part("address", "Add or remove single addresses of a port.")

@@ -20,7 +20,8 @@ from plait.features.https.model import (
 from plait.features.https.proxy.addresses import MAX_PROXIES, PUBLIC
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE
 from plait.features.https.settings import ProxySettings
-from plait.frontends.attachments import Attached, Attachments, AttachmentSpec, Veth
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
+from plait.frontends.attachments import Attachments
 from plait.frontends.engines.provisioning import give_up
 from plait.frontends.engines.serving import shortened
 from plait.frontends.publishing import publish_here

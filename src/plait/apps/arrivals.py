@@ -1,0 +1,29 @@
+"""The tap of a machine whose port is still on another host: its frames go to the agent, and nowhere else."""
+
+from collections.abc import Iterator
+
+from plait.flows.address_numbers import mac_number
+from plait.flows.flow import Flow, Meter, flow
+from plait.flows.pipeline import Table
+from plait.flows.punt import UNDERLAY, Punt, packets_per_s, punt
+from plait.flows.registers import NETWORK
+from plait.model.view.lens import Lens
+from plait.model.view.records import Arrival
+from plait.wire.openflow.actions import apply
+from plait.wire.openflow.oxm import match
+
+_HEADER_BYTES = 14
+_METER = packets_per_s(Punt.ARRIVAL, 1000)
+
+
+def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+    """Yield the flows that show the agent that an expected machine runs here."""
+    expected = lens.members("arrivals", "")
+    if expected:
+        yield _METER
+    to_agent = apply(NETWORK.set(UNDERLAY), punt(Punt.ARRIVAL, _HEADER_BYTES, meter=_METER))
+    for port, arrival in sorted(expected.items()):
+        if isinstance(arrival, Arrival) and lens.port(port) is None and (ofport := lens.ofport(port)):
+            yield flow(
+                Table.CLASSIFY, 50, match(in_port=ofport, eth_src=mac_number(arrival.port.mac)), to_agent
+            )

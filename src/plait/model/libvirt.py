@@ -1,0 +1,50 @@
+"""A port as an `<interface>` of libvirt. Source: https://libvirt.org/formatdomain.html#network-interfaces.
+
+libvirt accepts only a UUID as the name of a port, so the port's id is the second half of a UUID.
+"""
+
+import re
+from html import escape
+
+from plait.model.entities import Port
+
+_PREFIX = "706c6169-7400-8000"
+"""The word "plait" in ASCII."""
+_UUID = re.compile(_PREFIX + r"-([0-9a-f]{4})-([0-9a-f]{12})")
+_WITHOUT_OFFLOADS = (
+    "<driver>",
+    "  <host csum='off' gso='off' tso4='off' tso6='off' ecn='off' ufo='off'/>",
+    "  <guest csum='off' tso4='off' tso6='off' ecn='off' ufo='off'/>",
+    "</driver>",
+)
+
+
+def interface_id(port: str) -> str:
+    """Return the UUID that stands for a port's id."""
+    return f"{_PREFIX}-{port[:4]}-{port[4:]}"
+
+
+def port_in(iface_id: str) -> str | None:
+    """Return the port's id in an `interface_id`; None for any other text."""
+    found = _UUID.fullmatch(iface_id)
+    return None if found is None else found[1] + found[2]
+
+
+def interface_xml(port: Port, *, bridge: str, mtu_bytes: int | None, has_offloads: bool) -> str:
+    """Return the element. libvirt opens the port's tap if it has one, and else adds its own to `bridge`."""
+    lines = [f"<mac address='{port.mac}'/>", "<model type='virtio'/>"]
+    if port.device is not None:
+        lines.append(f"<target dev='{escape(port.device)}' managed='no'/>")
+    else:
+        lines += (
+            f"<source bridge='{escape(bridge)}'/>",
+            "<virtualport type='openvswitch'>",
+            f"  <parameters interfaceid='{interface_id(port.id)}'/>",
+            "</virtualport>",
+        )
+    if mtu_bytes is not None:
+        lines.append(f"<mtu size='{mtu_bytes}'/>")
+    if not has_offloads:
+        lines += _WITHOUT_OFFLOADS
+    kind = "bridge" if port.device is None else "ethernet"
+    return "\n".join((f"<interface type='{kind}'>", *(f"  {line}" for line in lines), "</interface>"))

@@ -1,0 +1,190 @@
+"""docs/how-to/libvirt.md with a real libvirt and a Linux guest, on hosts with a cluster's defaults.
+
+The tests share one guest, because a boot takes long. Each leaves it running on h1.
+"""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from tests.support import power
+from tests.support.daemons.libvirt import BOOT_S, COMMAND_LINE, INITRD, KERNEL, Libvirt, Shell, accepts
+
+from plait.lab.errors import CommandError
+from plait.lab.host import plait_command
+from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
+from plait.lab.pinger import Pinger
+from plait.lab.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not INITRD.exists(), reason="make libvirt runs it")]
+
+GUIDE = Path(__file__).parents[3] / "docs/how-to/libvirt.md"
+CREATE, START, MIGRATE = re.findall(r"^```sh h1\n(.*?)^```", GUIDE.read_text(), re.M | re.S)
+ADDRESS = "10.7.0.10"
+DOMAIN = f"""<domain type='qemu'>
+  <name>{{name}}</name>
+  <memory unit='MiB'>160</memory>
+  <os>
+    <type arch='x86_64'>hvm</type>
+    <kernel>{KERNEL}</kernel><initrd>{INITRD}</initrd><cmdline>{COMMAND_LINE}</cmdline>
+  </os>
+  <features><acpi/></features>
+  <devices>{{interface}}<controller type='usb' model='none'/><memballoon model='none'/></devices>
+</domain>"""
+
+
+class Site:
+    """Two hypervisors, and a third host with a client in the guide's network."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.h1, self.h2 = Libvirt(lab.host("h1")), Libvirt(lab.host("h2"))
+        self.h1.start()
+        self.h2.start()
+        self.define(self.h1, "vm-1")
+        self.follow(CREATE + START)
+        self.client = lab.endpoint("client", network="machines", host="h3")
+
+    def plait(self, words: str) -> str:
+        return self.h1.host.run("sh", "-c", f"{plait_command()} {words}")
+
+    def follow(self, commands: str) -> None:
+        """Run commands of the guide. The lab has no SSH."""
+        commands = commands.replace("interface.xml", str(self.h1.directory / "interface.xml"))
+        for line in commands.replace("qemu+ssh://h2/system", self.h2.uri).splitlines():
+            program, _, rest = line.partition(" ")
+            if program == "virsh":
+                self.h1.virsh(*shlex.split(rest))
+            else:
+                self.plait(rest)
+
+    def define(self, at: Libvirt, name: str, interface: str = "") -> None:
+        (file := at.directory / "domain.xml").write_text(DOMAIN.format(name=name, interface=interface))
+        at.virsh("define", str(file))
+
+    def shell(self, address: str = ADDRESS) -> Shell:
+        return Shell(self.client.namespace, address)
+
+    def port(self, name: str = "vm-1"):
+        return self.lab.frontend.run(lambda intent: intent.ports.get(name))
+
+    def is_filtered(self, address: str = ADDRESS) -> bool:
+        return [accepts(self.client.namespace, address, number) for number in (22, 23)] == [True, False]
+
+    def wait_for_faults(self, *codes: str) -> None:
+        def are_reported() -> bool:
+            status = self.plait("status -o json || true")
+            print(problems := json.loads(status)["problems"])
+            return {each["code"] for each in problems} == set(codes)
+
+        wait_until(are_reported, f"`plait status` reports {codes}", timeout_s=BOOT_S, every_s=4)
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with Lab.up(hosts=3, cluster=True, provider=True, userspace=True) as lab:
+        lab.start_agents(timeout_s=90)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def site(lab: Lab) -> Site:
+    return Site(lab)
+
+
+def test_the_guides_guest_downloads_10_mb_behind_its_security_group(lab, site):
+    with site.shell() as guest:
+        print(site.plait("port libvirt vm-1"), site.plait("port list --network machines"))
+        assert guest.downloads(site.client.namespace, site.client.v4)
+        assert guest.downloads(lab.settings.namespace("far"), FAR_V4)
+        assert ":23 " in guest.run("netstat -ltn")
+    assert site.is_filtered()
+    site.wait_for_faults()
+
+
+def test_guests_keep_their_macs_and_rules_over_a_power_failure(lab, site):
+    """The second guest has a tap that the agent creates."""
+    site.plait("port plug vm-2 --network machines --tap --group servers")
+    site.define(site.h1, "vm-2", site.plait("port libvirt vm-2"))
+    site.h1.virsh("autostart", "vm-2")
+    site.h1.virsh("start", "vm-2", "--paused")
+    before = site.port("vm-1"), site.port("vm-2")
+    power.cut(lab, "h1")
+    power.restore(lab, "h1")
+    lab.start_agents(timeout_s=90)
+    site.h1.start()
+    for port in before:
+        with site.shell(port.ips[0]) as guest:
+            assert guest.run("cat /sys/class/net/eth0/address") == port.mac
+            assert guest.downloads(site.client.namespace, site.client.v4)
+        assert site.is_filtered(port.ips[0])
+        assert site.port(port.name) == port
+    site.wait_for_faults()
+    site.h1.virsh("destroy", "vm-2")
+    site.plait("port unplug vm-2")
+
+
+def test_a_cancelled_migration_prepares_the_target_and_leaves_the_port(lab, site):
+    def is_prepared() -> bool:
+        return any(f"dl_dst={site.client.mac}" in flow for flow in site.h2.host.switch.flows())
+
+    with site.shell() as guest, ThreadPoolExecutor() as pool:
+        before = site.port()
+        assert not is_prepared()
+        migration = pool.submit(site.h1.virsh, "migrate", "--live", "--bandwidth=1", "vm-1", site.h2.uri)
+        wait_until(is_prepared, "h2 has the flows to the guest's neighbours", timeout_s=60, every_s=0.5)
+        assert guest.run("echo copying") == "copying"
+        wait_until(lambda: "Data processed" in site.h1.virsh("domjobinfo", "vm-1"), "libvirt copies")
+        site.h1.virsh("domjobabort", "vm-1")
+        assert isinstance(migration.exception(), CommandError)
+        wait_until(lambda: not is_prepared(), "h2 has left the network", every_s=0.5)
+        assert guest.run("echo cancelled") == "cancelled"
+    assert site.port() == before
+    site.h1.virsh("migrate-setspeed", "vm-1", "10000")
+
+
+def test_a_connection_survives_live_migrations_without_a_command_of_plait(lab, site):
+    site.plait("rule add servers --protocol icmp")
+    with site.shell() as guest:
+        before = site.port()
+        wait_until(lambda: site.client.reaches(ADDRESS), "the rule admits pings")
+        pings = Pinger(site.client.namespace, [ADDRESS], interval_s=0.02).start()
+        site.follow(MIGRATE)
+        assert guest.run("echo there") == "there"
+        print("lost pings, at 50 a second:", pings.stop(wait_s=2).lost)
+        print(site.h2.virsh("domjobinfo", "vm-1", "--completed"))
+        assert site.port().host == "h2"
+        assert site.is_filtered()
+        assert guest.downloads(lab.settings.namespace("far"), FAR_V4)
+        site.h2.virsh("migrate", "--live", "--persistent", "--undefinesource", "vm-1", site.h1.uri)
+        assert guest.run("echo back") == "back"
+    site.h1.virsh("autostart", "vm-1")
+    site.wait_for_faults()
+    assert (site.port().host, site.port().sequence) == ("h1", before.sequence + 2)
+    wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
+
+
+def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
+    site.plait("port create vm-3 --network machines")
+    printed = site.plait("port libvirt vm-3")
+    site.define(site.h2, "vm-3", re.sub(r"<mac .*?>|<mtu .*?>|<driver>.*</driver>", "", printed, flags=re.S))
+    site.h2.virsh("start", "vm-3")
+    site.wait_for_faults("machine-mac", "machine-offloads")
+    assert "has the MAC" in site.plait("why client vm-3 --port 22 || true")
+    site.h2.virsh("destroy", "vm-3")
+    site.define(site.h1, "vm-3", re.sub(r"<mtu .*?>", "", printed))
+    site.h1.virsh("start", "vm-3")
+    with site.shell(site.port("vm-3").ips[0]) as guest:
+        assert guest.downloads(site.client.namespace, site.client.v4)
+    site.wait_for_faults()
+    mac = site.port("vm-3").mac
+    site.plait("port delete vm-3")
+    site.wait_for_faults("machine-without-port")
+    site.h1.virsh("detach-interface", "vm-3", "bridge", "--mac", mac, "--persistent")
+    site.wait_for_faults()
+    site.h1.virsh("destroy", "vm-3")
