@@ -32,7 +32,7 @@ from tests.lab.docker.containers import WAIT, says
 from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 
 from frame.figures import at_most
-from frame.meters import cpu_s, pids
+from frame.meters import cpu_with_children_s, pids
 from frame.record import Record
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
@@ -71,11 +71,11 @@ class Comparison:
             yield from sorted(self.engines.items(), reverse=bool(turn % 2))
 
     def measure(self, what: str, who: str, command: Callable[[], object]) -> None:
-        before = cpu_s(self._agents.get(who, 0))
+        before = cpu_with_children_s(self._agents.get(who, 0))
         self.took_ms[what][who].append(elapsed_ms(command))
         time.sleep(SETTLES_S)
         if who in self._agents:
-            self._cpu_ms[what][who].append(1000 * (cpu_s(self._agents[who]) - before))
+            self._cpu_ms[what][who].append(1000 * (cpu_with_children_s(self._agents[who]) - before))
 
     def report(self) -> None:
         for what, sides in self.took_ms.items():

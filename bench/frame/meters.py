@@ -31,6 +31,14 @@ def cpu_s(pid: int) -> float:
     return total / 1e9
 
 
+def cpu_with_children_s(pid: int) -> float:
+    """As `cpu_s`, with the programs that the process has run to their end."""
+    if not (own_s := cpu_s(pid)):
+        return 0.0
+    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    return own_s + sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
 def memory_mb(pid: int, kind: str = "VmRSS") -> float:
     """Resident memory in MB (1024²) now, or at its highest (`VmHWM`)."""
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
