@@ -56,6 +56,8 @@ class HeldAddresses:
         self._host = replica.records.host
         self._shares_addresses = shares_addresses
         self._usage = self._records.notes(_USAGE, _Usage)
+        self._shares: dict[str, int] = {}
+        """By subnet, the most unused addresses that the host might hold when it last counted the claims."""
         self.networks = self._records.notes(_NETWORKS, bool)
         """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
 
@@ -111,6 +113,7 @@ class HeldAddresses:
             usage.used = {address: is_asked for address, is_asked in usage.used.items() if address in present}
             if id not in subnets:
                 del self._usage[id]
+                self._shares.pop(id, None)
             records.note(_USAGE, id, self._usage.get(id))
         for id in list(self.networks):
             if self._replica.has(keys.network.folder(id)) and keys.network(id) not in records.items:
@@ -123,12 +126,13 @@ class HeldAddresses:
         for subnet in list(self._subnets()):
             unused = len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
             wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
-            if 2 * unused > wanted:
+            if 2 * unused > min(wanted, self._shares.get(subnet.id, wanted)):
                 continue
             if pool.size <= _COUNTED_SIZE:
                 claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
                 claimed = sum(addresses.number(key.rpartition("/")[2]) in pool for key in claims)
-                wanted = min(wanted, (pool.size - claimed + unused) // _SHARE_OF_FREE)
+                self._shares[subnet.id] = (pool.size - claimed + unused) // _SHARE_OF_FREE
+                wanted = min(wanted, self._shares[subnet.id])
             if wanted > unused:
                 with suppress(IntentError, Invalid):  # The subnet is full or deleted by now.
                     await self._claim_spares(subnet, min(wanted - unused, _TOGETHER))
