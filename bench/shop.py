@@ -20,6 +20,7 @@ from tests.lab.reference.shop import PUBLISHED_PORT, TOGETHER, Shop, container_o
 from frame.meters import processor_s
 from frame.record import Record
 from plait.lab.errors import require
+from plait.net.host_uplink.ruleset import TABLE
 from plait.net.netlink import has_kernel_datapath
 
 PLAIT, BRIDGE = "Plait", "Docker's bridge"
@@ -85,7 +86,9 @@ def main() -> None:
     turns = parser.parse_args().turns
     require("pgbench", "wrk")
     with rented_servers() as servers:
-        servers.lab.host("h2").stop_agent()
+        servers.lab.host("h2").kill_agent()
+        servers.lab.host("h2").switch.kill_vswitchd()
+        servers.lab.host("h2").run("nft", f"delete table {TABLE}")
         bridged = Shop(servers, dict.fromkeys(TOGETHER, "h2"), driver="bridge")
         shops = {PLAIT: Shop(servers, TOGETHER), BRIDGE: bridged}
         for shop in shops.values():
