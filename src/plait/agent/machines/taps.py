@@ -41,8 +41,11 @@ class MachineTaps(DevicePart):
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        self._changed.update(key.id for key in dirty if key.kind == "port")
-        if self._changed or (self._machines and any(key.kind in ("network", "room") for key in dirty)):
+        for id in (key.id for key in dirty if key.kind == "port"):
+            (self._changed.add if self._engine.view.get(Port, id) else self._changed.discard)(id)
+        if self._changed or (
+            self._machines and any(key.kind in ("port", "network", "room") for key in dirty)
+        ):
             self._wake.set()
 
     def use_ports(self, devices: Mapping[str, str | None]) -> None:
