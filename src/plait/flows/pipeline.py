@@ -599,7 +599,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.DNS_ANSWER,
         "does the answer of an endpoint's own DNS server fit to the host's resolver? Then it goes there",
-        f"reg1 reg2 udp_src {_ADDRESSES} {_IP_FIELDS}",
+        f"ct_state reg1 reg2 udp_src {_ADDRESSES} {_IP_FIELDS}",
         (Table.DELIVER,),
         "on to DELIVER",
     ),
