@@ -65,3 +65,19 @@ async def test_a_refusal_concerns_one_caller_and_a_lost_answer_is_not_sent_again
     (store := Counting()).error = StoreUnavailable
     outcomes = await claim_all(store, ["/bad", "/a"])
     assert ({type(each) for each in outcomes}, store.commits) == ({StoreUnavailable}, 1)
+
+
+@pytest.mark.parametrize("turns", [1, 2], ids=["before it is sent", "under way"])
+async def test_a_read_outlasts_the_cancelled_caller_that_it_has_joined(turns):
+    class Slow(MemoryStore):
+        async def get(self, keys):
+            await asyncio.sleep(0.01)
+            return await super().get(keys)
+
+    joint = JointRequests(Slow())
+    await joint.commit([], [Put("/b", b"")])
+    first, second = (asyncio.create_task(joint.get([key])) for key in ("/a", "/b"))
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    first.cancel()
+    assert list((await second).items) == ["/b"]

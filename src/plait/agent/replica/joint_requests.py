@@ -47,7 +47,7 @@ class JointRequests:
         self._store = store
         self._gets = _Batches(_keys_fit, self._get_all)
         self._snapshots = _Batches(_keys_fit, self._snapshot_all)
-        self._commits = _Batches(_commit_fits, self._commit_all)
+        self._commits = _Batches(_commit_fits, self._commit_all, may_repeat=False)
 
     async def get(self, keys: Sequence[str]) -> Snapshot:
         return await self._gets.join(keys) or await self._store.get(keys)
@@ -95,16 +95,24 @@ def _joined(commits: list[_Commit]) -> _Commit:
 class _Batch(Generic[Q, A]):
     def __init__(self, first: Q) -> None:
         self.requests = [first]
-        self.answers: list[A] | StoreUnavailable = StoreUnavailable("the request was interrupted")
+        self.answers: list[A] | StoreUnavailable = []
         self.is_over = asyncio.Event()
 
 
 class _Batches(Generic[Q, A]):
-    """The first caller of a batch sends it. `send` returns an answer for each request, or none at all."""
+    """The first caller of a batch sends it. `send` returns an answer for each request, or none at all.
+
+    `may_repeat`: the others send their requests again if that caller is cancelled while it waits.
+    """
 
     def __init__(
-        self, fits: Callable[[list[Q], Q], bool], send: Callable[[list[Q]], Awaitable[list[A]]]
+        self,
+        fits: Callable[[list[Q], Q], bool],
+        send: Callable[[list[Q]], Awaitable[list[A]]],
+        *,
+        may_repeat: bool = True,
     ) -> None:
+        self._may_repeat = may_repeat
         self._fits = fits
         self._send = send
         self._open: _Batch[Q, A] | None = None
@@ -125,6 +133,8 @@ class _Batches(Generic[Q, A]):
     async def _lead(self, batch: _Batch[Q, A]) -> None:
         try:
             await self._collect(batch)
+            if not self._may_repeat:
+                batch.answers = StoreUnavailable("the request was interrupted")
             batch.answers = await self._send(batch.requests) if batch.requests[1:] else []
         except StoreError as error:
             batch.answers = error if isinstance(error, StoreUnavailable) else []
