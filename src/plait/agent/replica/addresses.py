@@ -126,7 +126,7 @@ class HeldAddresses:
         for subnet in list(self._subnets()):
             unused = len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
             wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
-            if 2 * unused > min(wanted, self._shares.get(subnet.id, wanted)):
+            if 2 * unused > max(MIN_SPARES, min(wanted, self._shares.get(subnet.id, wanted))):
                 continue
             if pool.size <= _COUNTED_SIZE:
                 claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
