@@ -335,6 +335,7 @@ async def _publish_again(intent: Intent, moved: Sequence[Publication], external:
             publication.protocol,
             listen=publication.listen,
             is_bound=publication.is_bound,
+            routed_from=publication.routed_from,
         )
         await intent.published.publish(
             number,
