@@ -7,7 +7,7 @@ Docker's former first server. A `reject` would not do, because ICMP errors are r
 Docker, glibc and musl ask only three servers, and Plait's resolver has two addresses. The first stands
 for the former first server, so that one moves to the end of the list, and the second one stays the fallback.
 
-That can't replace a third server, or a stub on loopback that routes by domain. On such a host the queries go
+DNAT can't replace a third server, or a stub on loopback that routes by domain. On such a host the queries go
 through the host uplink to Plait's resolver, which forwards them all. Firewalls accept that link already,
 while they would drop a query to the host itself.
 """
