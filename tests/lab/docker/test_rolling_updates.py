@@ -109,7 +109,8 @@ def test_rolling_updates_lose_no_request(
         )
 
     release(0)
-    start(engines["h3"], web, "client")
+    # With few source ports, the client reuses those of its connections to earlier releases.
+    start(engines["h3"], web, "client", "--sysctl=net.ipv4.ip_local_port_range=40000 41999")
     wait_until(lambda: taking(lab, "shop"), "the first release serves")
     outside = wait_until(lambda: exit_of(lab, "h3", internet), "h3 is outside").address(4)
     targets = {

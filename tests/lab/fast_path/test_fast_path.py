@@ -1,11 +1,12 @@
 """Established connections go past the switch, and never to where it would not have let them."""
 
 import json
+import re
 import signal
 import socket
 import struct
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import pytest
@@ -261,6 +262,28 @@ def test_a_connection_outlives_agents_that_are_killed_as_it_opens(
         assert connection.there.recv(16) == b"news"
 
 
+@contextmanager
+def service_for(lab, of, server, client):
+    async def offer(intent: Intent) -> str:
+        ports = (ServicePort(protocol=Protocol.TCP, number=80, target=80),)
+        made = await intent.services.create(ServiceSpec(name=f"of-{server.name}", network=of.id, ports=ports))
+        await intent.backends.add(made.id, server.name)
+        return next(each.address for each in made.addresses if "." in each.address)
+
+    def connects(address):
+        with netns.inside(client.namespace, socket.socket) as asking:
+            asking.settimeout(1)
+            return asking.connect_ex((address, 80)) == 0
+
+    try:
+        address = lab.frontend.run(offer)
+        with netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))):
+            wait_until(partial(connects, address), "the client's host has the service")
+        yield address
+    finally:
+        lab.frontend.run(lambda intent: intent.services.delete(f"of-{server.name}", cascade=True))
+
+
 @pytest.mark.slow
 def test_a_service_is_reached_from_a_port_that_asked_its_backend_before(
     lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
@@ -268,16 +291,11 @@ def test_a_service_is_reached_from_a_port_that_asked_its_backend_before(
     """The backend's answers come from the service now, and not as they came past the switch before."""
     of = network()
     server, client = endpoint(of, "h1"), endpoint(of, "h2")
-
-    async def offer(intent: Intent) -> str:
-        ports = (ServicePort(protocol=Protocol.TCP, number=80, target=80),)
-        made = await intent.services.create(ServiceSpec(name=f"of-{server.name}", network=of.id, ports=ports))
-        await intent.backends.add(made.id, server.name)
-        return next(each.address for each in made.addresses if "." in each.address)
-
-    service = lab.frontend.run(offer)
     wait_until(partial(opens_past_the_switch, lab, client, server, 4), "connections open past the switch")
-    with netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))) as listening:
+    with (
+        service_for(lab, of, server, client) as service,
+        netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))) as listening,
+    ):
         for port in range(20000, 20010):
             for address in (server.v4, service):
                 with netns.inside(client.namespace, socket.socket) as asking:
@@ -289,4 +307,29 @@ def test_a_service_is_reached_from_a_port_that_asked_its_backend_before(
                     with answering:
                         assert Connection(asking, answering).carries()
                         assert retransmitted(asking) == 0, f"{address} from port {port}"
-    lab.frontend.run(lambda intent: intent.services.delete(f"of-{server.name}", cascade=True))
+
+
+@pytest.mark.parametrize("client_host", ["h1", "h2"])
+def test_the_tracker_has_seen_that_a_connection_is_closed(lab, network, endpoint, client_host):
+    """Or else the next connection from the same port would go to the same backend, which may be gone."""
+    of = network()
+    server, client = endpoint(of, "h1"), endpoint(of, client_host)
+    with (
+        service_for(lab, of, server, client) as service,
+        netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))) as listening,
+    ):
+        for number in range(100):
+            with netns.inside(client.namespace, lambda: socket.create_connection((service, 80), 5)) as asking:
+                answering, _ = listening.accept()
+                assert all(Connection(asking, answering).carries() for _ in range(3))
+                first, last = (asking, answering) if number % 2 else (answering, asking)
+                first.close()
+                assert last.recv(1) == b""
+                last.close()
+
+        def is_closed():
+            lines = lab.host(client_host).switch.appctl("dpctl/dump-conntrack", "-m").splitlines()
+            tracked = " ".join(line for line in lines if f"dst={service}," in line)
+            return set(re.findall(r"state_\w+=(\w+)", tracked)) - {"TIME_WAIT"} == {"FIN_WAIT_2"}
+
+        wait_until(is_closed, "both directions of each connection are closed", timeout_s=5)

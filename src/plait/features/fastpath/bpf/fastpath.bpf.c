@@ -16,8 +16,10 @@
 // Rule 3: fragments, ICMP, multicast, VLAN tags and packets larger than an MTU on their way are Open vSwitch's, always.
 //         So are flows that the kernel refuses to encapsulate, because it has marked their packets as encapsulated: those
 //         of an endpoint's own tunnels, and those that an endpoint forwards from one of ours.
-// Rule 4: its connection tracker knows every connection that lasts. What opens or closes one, and what asks whether a
+// Rule 4: its connection tracker knows every connection that lasts. What opens or resets one, and what asks whether a
 //         way still holds, goes twice: past the switch, and as a copy through it, which comes out nowhere.
+// Rule 5: the FIN of a connection that the tracker knows goes only through the switch. A copy could be overtaken by
+//         its acknowledgement, and the tracker would take the next SYN from that port for the old connection's.
 //
 // A TCP connection opens by the ways of the last one that led from and to the same endpoints and port, if the agent
 // allows it. Most such connections are closed a moment later, and the switch never has work with them. For each that
@@ -183,6 +185,7 @@ struct packet {
     __u8 ttl, tos, is_v6;
     __u8 is_opening, is_answer, is_closing, is_reset; /* TCP's SYN, the answer to it, FIN or RST, RST */
     __u8 is_copied; /* through the switch, while it goes past it */
+    __u8 is_tracked_fin; /* see rule 5 */
 };
 
 /* Makes all headers readable: a container may send packets whose headers are not. Returns whether they are. */
@@ -383,6 +386,7 @@ static __always_inline int is_shown(struct packet *p, struct way *way, struct se
         struct way *there = bpf_map_lookup_elem(&ways, &p->flow), *back = bpf_map_lookup_elem(&ways, &answers);
         if (there) there->ask_ns = 0;
         if (back) back->ask_ns = 0;
+        p->is_tracked_fin = !p->is_reset;
     }
     return 1;
 }
@@ -535,7 +539,7 @@ static __always_inline __u32 mtu_from(struct question *q, struct packet *p, __u3
 
 /* Frames of a large packet would have one number; and a datagram must not arrive twice if its copy is not known. */
 static __always_inline int can_be_copied(struct __sk_buff *skb, struct packet *p) {
-    return !skb->gso_size && p->flow.protocol == IPPROTO_TCP;
+    return !skb->gso_size && p->flow.protocol == IPPROTO_TCP && !p->is_tracked_fin;
 }
 
 /* Whether this answers a connection that the switch has not heard of: it would take the answer for a connection of its
@@ -860,7 +864,8 @@ static __always_inline int goes_past(struct __sk_buff *skb, struct settings *s, 
     if (!read(skb, at, headers, aligned + sizeof aligned, o ? o->vni | WIRE : skb->ifindex, &p)) return 0;
     struct way *way = bpf_map_lookup_elem(&ways, &p.flow);
     if (!suits(way, &p, now)) return 0;
-    if (o) return is_too_early(&p, s, o->vni, now); /* the switch would take it for a connection of its own */
+    if (o) /* the switch would take it for a connection of its own */
+        return is_too_early(&p, s, o->vni, now) || (p.is_closing && bpf_map_lookup_elem(&openings, &p.flow));
     return !(p.is_opening | p.is_answer | p.is_closing) && way->generation == s->generation && now <= way->ask_ns;
 }
 
