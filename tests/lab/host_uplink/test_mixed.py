@@ -43,6 +43,16 @@ def test_all_names_resolve_in_any_mix_of_networks(stage: Stage, options: tuple[s
             wait_until(lambda: found(boxes[0], PUBLIC) == [], "it is internal again")
 
 
+def test_a_published_port_follows_the_default_route_to_a_bridge_and_back(stage: Stage) -> None:
+    stage.network("pl")
+    stage.engine.docker("network", "create", "br")
+    box = stage.start("web", "pl", "--publish=8080:7000")
+    with serving(box.namespace, "web", 7000):
+        for change in ("connect", "disconnect") * 10:
+            stage.engine.docker("network", change, "br", "web")
+            assert ask(stage.far, stage.host.address, 8080) == ("web", FAR_V4), change
+
+
 def test_names_resolve_behind_a_kill_switch_with_the_gateway_as_the_server(stage: Stage) -> None:
     stage.network("web", "--subnet=10.77.0.0/24", is_wide=True)
     db, vpn = stage.start("db", "web", on=stage.other), stage.start("vpn", "web", "--dns=10.77.0.1")

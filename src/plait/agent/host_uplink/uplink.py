@@ -156,6 +156,13 @@ class HostUplink(DevicePart):
                 remedy = self._fault or "see 'plait status'"
                 raise NotUp("the host uplink of this host is not ready", remedy) from None
 
+    async def released(self, publications: Collection[str]) -> None:
+        """Return once other programs can bind these unpublished ports (ids), or the uplink has a fault."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(IN_FORCE_WITHIN_S):
+                while not self._fault and any(port.publication in publications for port in self._ports.held):
+                    await self._progress.wait()
+
     async def routed(self, network: str) -> None:
         """Return once the host sees a network's endpoints as it will, so no packet evades its firewall."""
 
@@ -272,6 +279,7 @@ class HostUplink(DevicePart):
             or not self._ports.is_alive()
         ):
             await to_its_end(partial(self._ports.hold, wanted.ports, monotonic()))
+            self.confirmed()
         if suspects or before != wanted or held != self._ports.held:
             rules = partial(
                 self._kernel.ensure_rules, wanted, self._ports.held, is_suspect="table" in suspects

@@ -45,11 +45,11 @@ async def publish(site: Site, docker: DockerNetwork, port: Port, bindings: Seque
 
 
 async def unpublish(site: Site, docker: DockerNetwork, port: Port) -> None:
-    """Unpublish the ports. Raises StoreError."""
-    published = (await uses_of(site.own.records, port.id)).publications
-    await site.own.intent(docker.project).published.unpublish_all(
-        [publication.id for publication in published]
-    )
+    """Unpublish the ports and free them, since Docker may bind them next for a bridge. Raises StoreError."""
+    ids = [publication.id for publication in (await uses_of(site.own.records, port.id)).publications]
+    await site.own.intent(docker.project).published.unpublish_all(ids)
+    if site.host_uplink is not None:
+        await site.host_uplink.released(ids)
 
 
 async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
