@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from plait.apps.balance import is_living
 from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
@@ -103,7 +104,7 @@ class SitePlan:
         taking, picked = [backend for backend in backends if self._is_taking(backend)], list[Target]()
         if (number := self._port(route, service, taking, self._former.get(target))) is not None:
             self.ports[target], port = number, tcp_port(service, number)
-            if taking:
+            if any(is_living(self._lens, service, backend) for backend in taking):
                 self.probes[route.name] = Probe(
                     target, taking[0].target(port) or port.target, options.backend
                 )
