@@ -197,8 +197,11 @@ def _port(lens: Lens, id: str) -> Iterator[Mapping]:
             shared = _all(zone, original=OneWay(src=alias))
             own = _all(nat_zone(ofport), reply=OneWay(dst=alias))
             yield Mapping(f"{id} to {external} as {alias}", (*own, *shared))
-    # A connection that began without SNAT would never get it.
-    for address, _, _ in routed_addresses(lens, endpoint) if (endpoint := lens.endpoint(id)) else ():
+    # A proxy outlasts the route, which ends with the host's last container, and must keep its connections.
+    if port.is_auxiliary or (endpoint := lens.endpoint(id)) is None:
+        return
+    # A connection that began without SNAT would never get it. The flush also matches those to services.
+    for address, _, _ in routed_addresses(lens, endpoint):
         sent = _all(nat_zone(ofport), original=OneWay(src=address), reply=OneWay(dst=address))
         received = _all(nat_zone(ofport), original=OneWay(dst=address))
         yield Mapping(f"{id} to its host as {address}", (*sent, *received))

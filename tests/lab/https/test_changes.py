@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.lab.docker.containers import start, taking
-from tests.lab.docker.test_rolling_updates import CHECKED, SERVER
+from tests.lab.docker.test_rolling_updates import CHECKED, SERVER, address_of
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.https.stage import Stage
 from tests.support.daemons.caddy import Answer
@@ -150,6 +150,23 @@ def test_a_websocket_outlives_a_release_with_another_port(stage: Stage) -> None:
         with websocket(stage, name) as opened:
             stage.run(web, "new", f"plait.http={name}:4000", port=4000)
             wait_until(lambda: stage.browser.soon(name, stage.h1) == PAGE.decode(), "the new one answers")
+            assert echoes(opened)
+
+
+def test_a_websocket_outlives_the_last_container_on_the_host_of_its_proxy(lab, stage: Stage) -> None:
+    name, web = stage.name(), stage.network(hosts=("h1", "h2"))
+    stage.run(web, "app", f"plait.http={name}", port=None)
+    forgotten = f'to its host as {stage.run(web, "last", host="h1")}"'
+    with stage.application("app"):
+        stage.browser.soon(name, stage.h1)
+        with websocket(stage, name) as opened:
+            stage.engines["h1"].docker("rm", "--force", "last")
+            wait_until(lambda: forgotten in lab.host("h1").agent_log.read_text(), "connections are flushed")
+            stage.wait_until_well()
+            # The client's next packet would hide a flush, because there is only one backend to choose.
+            tracked = lab.host("h1").switch.appctl("dpctl/dump-conntrack").splitlines()
+            service = address_of(lab, name.replace(".", "_"))
+            assert any(f"dst={service}," in line and "ESTABLISHED" in line for line in tracked)
             assert echoes(opened)
 
 

@@ -60,6 +60,9 @@ def test_projects_with_equal_addresses_get_their_own_requests_and_reach_nothing_
     subnet = f"--subnet={FAR_V4.rpartition('.')[0]}.8/29"
     for (project, name), host in zip(names.items(), ("h1", "h2"), strict=True):
         web = stage.network(f"--opt=plait.project={project}", subnet, hosts=(host,))
+        # A host routes no public subnet, but the lab's internet has addresses that are not public.
+        with lab.frontend.in_project(project):
+            lab.frontend.run(lambda intent, web=web: intent.networks.set(web, is_host_routed=False))
         assert stage.run(web, project, f"plait.http={name}", host=host, port=None) == FAR_V4
     with stage.application("blue", host="h1"), stage.application("green"):
         for project, name in names.items():
