@@ -279,6 +279,7 @@ def service_for(lab, of, server, client):
         address = lab.frontend.run(offer)
         with netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))):
             wait_until(partial(connects, address), "the client's host has the service")
+        wait_until(partial(opens_past_the_switch, lab, client, server, 4), "connections open past the switch")
         yield address
     finally:
         lab.frontend.run(lambda intent: intent.services.delete(f"of-{server.name}", cascade=True))
@@ -291,7 +292,6 @@ def test_a_service_is_reached_from_a_port_that_asked_its_backend_before(
     """The backend's answers come from the service now, and not as they came past the switch before."""
     of = network()
     server, client = endpoint(of, "h1"), endpoint(of, "h2")
-    wait_until(partial(opens_past_the_switch, lab, client, server, 4), "connections open past the switch")
     with (
         service_for(lab, of, server, client) as service,
         netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))) as listening,

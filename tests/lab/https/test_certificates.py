@@ -85,6 +85,13 @@ def test_an_overdue_certificate_is_reported_and_every_proxy_renews_its_own(proxi
 
 def test_a_dead_host_fails_only_the_challenges_that_the_dns_sends_there(proxies: Proxies) -> None:
     lab, name, stale = proxies.lab, "moved.example.com", "stale.example.com"
+    plait(lab.host("h2"), "backend", "add", "shop", lab.endpoint("deaf", network="web", host="h1").name)
+    proxies.serve("deaf.example.com", challenged_at="h2")
+    wait_until(
+        partial(proxies.reports, "h2: deaf.example.com answers 502"), "the port is blamed", timeout_s=40
+    )
+    for host in lab.hosts:
+        wait_until(partial(proxies.serial, "deaf.example.com", host), "it has its certificate", timeout_s=40)
     lab.host("h1").kill_agent()
     netns.ip_batch(["link set h1 down"], namespace=lab.settings.fabric)
     proxies.serve(name, challenged_at="h2")
@@ -94,3 +101,4 @@ def test_a_dead_host_fails_only_the_challenges_that_the_dns_sends_there(proxies:
     for text in ("proxy h1: its host is lost", f"host h2: {stale} has no certificate ("):
         wait_until(partial(proxies.reports, text), f"status has {text!r}", timeout_s=90, every_s=1)
     assert not proxies.reports("proxy h2")
+    wait_until(lambda: not proxies.reports("answers 502"), "the port of a dead host's backend is not blamed")
