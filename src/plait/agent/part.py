@@ -117,7 +117,7 @@ class UnderlayPart(Part):
 class DevicePart(Part):
     """A part that has devices at the switch, or follows those of ports."""
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep its ports or bridges until cancelled, which happens when the database is lost."""
 
     async def replace_devices(

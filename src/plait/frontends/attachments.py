@@ -30,7 +30,7 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Tap, Veth
 from plait.frontends.endpoint_config import InterfaceConfig, interface_config, refuse_small_mtu
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.former_addresses import FormerAddresses
-from plait.frontends.publishing import leads_out, publish
+from plait.frontends.publishing import network_has_egress, publish
 from plait.intent import IntentError, NotUp
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -292,9 +292,9 @@ class Attachments(Part):
         view = self._site.engine.view
         beside = view.members("ports of namespace", port.namespace or "").values()
         others = [each for each in beside if isinstance(each, Port) and each.id != port.id]
-        if not others or not await leads_out(self._site, port.project, port.network):
+        if not others or not await network_has_egress(self._site, port.project, port.network):
             return False
-        return not any([await leads_out(self._site, each.project, each.network) for each in others])
+        return not any([await network_has_egress(self._site, each.project, each.network) for each in others])
 
     async def _config_of(self, port: Port) -> InterfaceConfig:
         """Wait for the port's network, which reaches this host a moment after a change. Raises NotUp."""

@@ -85,7 +85,7 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
     return (await network_names(site.nearest(project, network).store, [id], project=project))[id]
 
 
-async def leads_out(site: Site, project: str, network: str, external: str | None = None) -> bool:
+async def network_has_egress(site: Site, project: str, network: str, external: str | None = None) -> bool:
     """Whether a default route in a network (an id) gives egress: by a router, or by a physical gateway.
 
     Raises StoreError.

@@ -61,20 +61,24 @@ def desired(view: View, versions: tuple[int, ...]) -> DesiredUplink | None:
         return None
     lens = Lens(view)
     exit = lens.exit(network.id)
-    addresses = [] if exit is None else [each.address for each in exit.addresses]
-    exits = {version_of(each): each for each in addresses if version_of(each) in versions}
-    interfaces = [each for router in lens.gateways_to(network.id) for each in lens.answers_for(router.id)]
+    addresses = [] if exit is None else [fixed.address for fixed in exit.addresses]
+    exits = {version_of(address): address for address in addresses if version_of(address) in versions}
+    interfaces = [
+        interface for router in lens.gateways_to(network.id) for interface in lens.answers_for(router.id)
+    ]
     inside = [
-        found for id in {each.network for each in interfaces} if (found := lens.network(id)) is not None
+        found
+        for id in {interface.network for interface in interfaces}
+        if (found := lens.network(id)) is not None
     ]
     sizes = [*map(lens.mtu_bytes, inside), lens.tunnel_mtu_bytes(network), uplink_mtu_bytes(network)]
     published = view.members("publications", network.id).values()
-    own = [each for each in published if isinstance(each, Publication) and each.host in (None, view.host)]
+    own = [item for item in published if isinstance(item, Publication) and item.host in (None, view.host)]
     # Those with a spare number come last, and lose against one that has claimed the host's number.
-    own.sort(key=lambda each: (each.host_number is not None, each.id))
-    ports = tuple(port for each in own for port in _ports(lens, each, exits, versions))
-    used = {4, *(each.version for each in interfaces)}
-    used.update(version_of(each.relayed.target) for each in ports)
+    own.sort(key=lambda publication: (publication.host_number is not None, publication.id))
+    ports = tuple(port for publication in own for port in _host_ports(lens, publication, exits, versions))
+    used = {4, *(interface.version for interface in interfaces)}
+    used.update(version_of(port.relayed.target) for port in ports)
     return DesiredUplink(
         exits=exits,
         forwarded=tuple(sorted(used & exits.keys())),
@@ -86,30 +90,36 @@ def desired(view: View, versions: tuple[int, ...]) -> DesiredUplink | None:
     )
 
 
-def _ports(
+def _host_ports(
     lens: Lens, publication: Publication, exits: Mapping[int, str], versions: tuple[int, ...]
 ) -> Iterator[HostPort]:
     service = None if publication.service is None else lens.service(publication.service)
     if publication.routed_from and not (service and lens.takes_part(service.network)):
         return
-    inside = {version_of(each) for each in (publication.inside if service is None else service.ips)}
+    inside = {version_of(ip) for ip in (publication.inside if service is None else service.ips)}
     reached = sorted(inside & exits.keys())
     for listener in publication.listeners if reached else ():
         version = version_of(listener.address)
         if version not in versions and listener.address == EVERY_ADDRESS[version]:
             continue
         is_translated = version in reached and listener.address != "::1"
-        to = version if version in reached else reached[0]
-        target = _routed(lens, publication, to) or Target(exits[to], publication.number, GATEWAY[to])
+        target_version = version if version in reached else reached[0]
+        target = _routed_target(lens, publication, target_version) or Target(
+            exits[target_version], publication.number, GATEWAY[target_version]
+        )
         relayed = Port(
-            *listener, target.address, target.number, target.gateway, "" if is_translated else PROXY[to]
+            *listener,
+            target.address,
+            target.number,
+            target.gateway,
+            "" if is_translated else PROXY[target_version],
         )
         target = target._replace(routed_from=publication.routed_from)
         is_bound = publication.is_bound or bool(publication.routed_from)
         yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound)
 
 
-def _routed(lens: Lens, publication: Publication, version: int) -> Target | None:
+def _routed_target(lens: Lens, publication: Publication, version: int) -> Target | None:
     """Return the endpoint behind a published port, if it is on this host and in a routed subnet."""
     if (port := lens.port(publication.port or "")) is None:
         return None

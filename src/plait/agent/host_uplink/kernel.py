@@ -50,7 +50,7 @@ class KernelUplink:
         bridges = _engines_bridges(self.named_bridges)
         ruleset = Ruleset(
             exits=desired.exits,
-            published={each.listener: each.target for each in held if each.is_translated},
+            published={port.listener: port.target for port in held if port.is_translated},
             tunnel_ports=desired.tunnel_ports,
             mesh=self._mesh,
             closed_devices=(HOST_NETWORKS, *bridges),
@@ -62,7 +62,7 @@ class KernelUplink:
         is_intact = before is not None and (not is_suspect or self._table.is_intact())
         self._table.write(ruleset.text(), is_intact=is_intact)
         forwarding.switch_on(desired.forwarded)
-        routed = {each.prefix for each in desired.routed}
+        routed = {subnet.prefix for subnet in desired.routed}
         if not is_intact or before is None or _leaves_stale(before, ruleset):
             own = link.own_addresses() | ruleset.routed_addresses() | (before or ruleset).routed_addresses()
             conntrack.delete_of_host(partial(ruleset.is_stale, own=own, routed=routed | self._routed))
@@ -82,16 +82,18 @@ def remove_from_kernel(owner: str) -> None:
 
 def _engines_bridges(named: frozenset[str]) -> tuple[str, ...]:
     """Return the bridges of container engines. Their networks are isolated from all others."""
-    bridges = (name for name, each in links.states().items() if each.kind == "bridge")
+    bridges = (name for name, state in links.states().items() if state.kind == "bridge")
     named -= link.default_devices()  # Docker can also use the bridge of the host's default route.
-    return tuple(sorted(each for each in bridges if each in named or _ENGINES_BRIDGE.fullmatch(each)))
+    return tuple(sorted(name for name in bridges if name in named or _ENGINES_BRIDGE.fullmatch(name)))
 
 
 def _leaves_stale(before: Ruleset, after: Ruleset) -> bool:
     """Return whether connections may outlast their rule. The switch cuts those that it translates itself."""
     removed = {to.address for _, to in before.published.items() - after.published.items()}
-    return _udp(before) != _udp(after) or not removed.issubset(before.exits.values())
+    return _udp_translations(before) != _udp_translations(after) or not removed.issubset(
+        before.exits.values()
+    )
 
 
-def _udp(ruleset: Ruleset) -> object:
+def _udp_translations(ruleset: Ruleset) -> object:
     return ruleset.exits, {at: to for at, to in ruleset.published.items() if at.protocol is Protocol.UDP}

@@ -172,7 +172,7 @@ class HostUplink(DevicePart):
         with suppress(TimeoutError):
             async with asyncio.timeout(IN_FORCE_WITHIN_S):
                 while self._vswitch is not None and not self._fault:
-                    own = (each for each in candidates(self._engine.view) if each.network == network)
+                    own = (subnet for subnet in candidates(self._engine.view) if subnet.network == network)
                     if all(map(is_settled, own)):
                         return
                     await self._progress.wait()
@@ -181,7 +181,7 @@ class HostUplink(DevicePart):
         for id in publications:
             if id in self._ports.refused:
                 raise Taken(*self._ports.refused[id])
-        applied = set() if state is None else {each.publication for each in state.ports}
+        applied = set() if state is None else {port.publication for port in state.ports}
         return self._has_port and all(
             id in applied and self._engine.is_in_force(Key("publication", id)) for id in publications
         )
@@ -198,10 +198,10 @@ class HostUplink(DevicePart):
         self._progress.set()
         self._progress = asyncio.Event()
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep the switch's port, as long as its database is connected."""
         self._vswitch, self._is_userspace = vswitch, is_userspace
-        self._plug()
+        self._update_switch_port()
         self._wake.set()
         try:
             await asyncio.Event().wait()
@@ -222,20 +222,20 @@ class HostUplink(DevicePart):
             await self._wake.wait()
             self._wake.clear()
             if self._is_userspace is not None and self._desired() is not None:
-                of_links, of_rules = partial(self._notice, "link"), partial(self._notice, "rules")
+                of_links, of_rules = partial(self._read_notices, "link"), partial(self._read_notices, "rules")
                 with notices({link.subscribe: of_links, nftables.subscribe: of_rules}):
-                    await self._keep()
+                    await self._reconcile()
             if self._is_userspace is not None and self._is_linked is not False:
                 await self._remove()
 
-    async def _keep(self) -> None:
+    async def _reconcile(self) -> None:
         """Keep the desired state, for as long as the view has a host uplink."""
         self._suspects = set(_ALL)
         while (wanted := self._desired()) is not None:
             suspects, self._suspects = self._suspects, set()
             try:
                 if "link" in suspects or self._settled != set(wanted.candidates):
-                    await self._choose(wanted.candidates)
+                    await self._choose_routed_subnets(wanted.candidates)
                     if (chosen := self._desired()) is None or chosen.candidates != wanted.candidates:
                         self._suspects |= suspects | {"link"}
                         continue
@@ -247,30 +247,32 @@ class HostUplink(DevicePart):
                 self._suspects |= _ALL
             self._report(wanted)
             self.confirmed()
-            await self._rest(wanted, after_notices=bool(suspects))
+            await self._wait_for_change(wanted, after_notices=bool(suspects))
 
-    async def _choose(self, wanted: Collection[RoutedSubnet]) -> None:
+    async def _choose_routed_subnets(self, wanted: Collection[RoutedSubnet]) -> None:
         """Put the subnets that this host can route into the view."""
         view = self._engine.view
         self._settled.intersection_update(wanted)
         reached = await to_its_end(link.reached_otherwise) if wanted else []
-        reached += (each for host in view.all(LiveHost) for each in (*host.vteps, *host.addresses))
+        reached += (address for host in view.all(LiveHost) for address in (*host.vteps, *host.addresses))
         before = set(view.all(RoutedSubnet))
-        possible = (each for each in wanted if version_of(each.prefix) in link.versions())
+        possible = (subnet for subnet in wanted if version_of(subnet.prefix) in link.versions())
         after = set(choose(possible, reached, before))
-        changes = {each.id: None for each in before - after} | {each.id: each for each in after - before}
-        self._engine.change(Change(RoutedSubnet, id, each) for id, each in changes.items())
-        unrouted = tuple(sorted({each.id for each in wanted} - {each.id for each in after}))
+        changes = {subnet.id: None for subnet in before - after} | {
+            subnet.id: subnet for subnet in after - before
+        }
+        self._engine.change(Change(RoutedSubnet, id, subnet) for id, subnet in changes.items())
+        unrouted = tuple(sorted({subnet.id for subnet in wanted} - {subnet.id for subnet in after}))
         if unrouted != self._unrouted:
             self._unrouted = unrouted
             self._on_addresses()
 
     async def _apply(self, wanted: DesiredUplink, suspects: set[str]) -> None:
         before = self._applied
-        if before is None or "link" in suspects or _of_link(before) != _of_link(wanted):
+        if before is None or "link" in suspects or _link_settings(before) != _link_settings(wanted):
             await to_its_end(partial(self._kernel.ensure_link, wanted, is_userspace=bool(self._is_userspace)))
             self._is_linked = True
-            self._plug()
+            self._update_switch_port()
         held = self._ports.held
         if (
             before is None
@@ -296,7 +298,7 @@ class HostUplink(DevicePart):
                 self._kernel.named_bridges = bridges
                 self._suspects.add("table")
 
-    async def _rest(self, applied: DesiredUplink, *, after_notices: bool) -> None:
+    async def _wait_for_change(self, applied: DesiredUplink, *, after_notices: bool) -> None:
         """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""
         began = monotonic()
         pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
@@ -310,8 +312,8 @@ class HostUplink(DevicePart):
 
     async def _remove(self) -> None:
         self._is_linked, self._applied = False, None
-        self._plug()
-        await self._choose(())
+        self._update_switch_port()
+        await self._choose_routed_subnets(())
         try:
             await to_its_end(partial(self._ports.hold, (), monotonic()))
             await to_its_end(partial(remove_from_kernel, self._owner))
@@ -325,7 +327,7 @@ class HostUplink(DevicePart):
     def _desired(self) -> DesiredUplink | None:
         return desired(self._engine.view, link.versions())
 
-    def _plug(self) -> None:
+    def _update_switch_port(self) -> None:
         if self._vswitch is not None and self._is_linked is not None:
             self._vswitch.lead_to_host(link.TO_SWITCH if self._is_linked else None)
 
@@ -355,7 +357,7 @@ class HostUplink(DevicePart):
             self._addresses, self._link_local = addresses
             self._on_addresses()
 
-    def _notice(self, part: str, changes: socket.socket) -> None:
+    def _read_notices(self, part: str, changes: socket.socket) -> None:
         """Note another program's change of links or rules."""
         try:
             notice = changes.recv(1 << 16)
@@ -369,10 +371,10 @@ class HostUplink(DevicePart):
             self._suspects |= {part} if part == "link" else _ALL
         else:
             tables = (table for table, chain in nftables.changed_chains(notice) if chain not in _OF_BRIDGED)
-            self._suspects.update("table" if f"inet {each}" == TABLE else "firewalls" for each in tables)
+            self._suspects.update("table" if f"inet {table}" == TABLE else "firewalls" for table in tables)
         if self._suspects:
             self._wake.set()
 
 
-def _of_link(state: DesiredUplink) -> object:
+def _link_settings(state: DesiredUplink) -> object:
     return state.exits, state.mtu_bytes, state.routed

@@ -98,7 +98,7 @@ class Arrivals(DevicePart):
                             self._migrating[id] = decode(Port, value)
                     self._wake.set()
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         await self._engine.gate.opened()
         while True:
             self._wake.clear()

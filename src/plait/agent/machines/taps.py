@@ -52,7 +52,7 @@ class MachineTaps(DevicePart):
         self._changed.update(devices)
         self._wake.set()
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         await self._engine.gate.opened()
         view = self._engine.view
         while True:

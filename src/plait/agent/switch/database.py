@@ -209,13 +209,13 @@ class SwitchDatabase(Part):
         self._all_dirty = True
         self._wake.set()
         self._unflushed.clear()
-        keepers = self._parts.overriding(DevicePart, DevicePart.carry_out)
+        keepers = self._parts.overriding(DevicePart, DevicePart.keep_devices)
         await until_one_ends(
             self._receive_changes(vswitch),
             self._reconcile_ports(vswitch),
             self._retry_flushes(),
             self._connect_services(vswitch, namespace),
-            *(part.carry_out(vswitch, is_userspace=self._is_userspace) for part in keepers),
+            *(part.keep_devices(vswitch, is_userspace=self._is_userspace) for part in keepers),
         )
 
     async def _connect_services(self, vswitch: Vswitch, namespace: HostServicesPlace | None) -> None:

@@ -44,7 +44,7 @@ class Peers(DevicePart):
         ports = PeerPorts(tuple((host, *numbers) for host, numbers in sorted(ofports.items())))
         return [Change(PeerPorts, "", ports), Change(PeerStates, "", self._states)]
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed ports, as long as the database is connected."""
         await self._engine.gate.opened()
         self._wake.set()

@@ -78,7 +78,7 @@ class TunnelPorts(DevicePart):
         engine.gate.wait_for(SOURCE)
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed tunnels, as long as the database is connected."""
         if not self._own:
             await self._choose_udp_ports()

@@ -26,7 +26,7 @@ class Vlans(DevicePart):
         self._bridges = bridges
         self._wake = engine.wakes_on(*(("network", "interfaces of network", *_USES) if bridges else ()))
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed uplinks, as long as the database is connected."""
         await self._engine.gate.opened()
         while True:

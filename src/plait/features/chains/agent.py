@@ -144,7 +144,7 @@ class Applications(DevicePart):
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    async def carry_out(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
         """Keep exactly the needed bridges, as long as the database is connected."""
         await self._engine.gate.opened()
         kept = None

@@ -125,13 +125,13 @@ class ConnectivityChecks:
             self._skip(Check.IN, self.host, excuse)
             return
         ping = partial(exchanges.ping, self.namespace, self.ways.routers[self.version])
-        leads_out = await self._check(Check.OUT, self.host, ping)
+        has_egress = await self._check(Check.OUT, self.host, ping)
         with_entrance = sorted({self.host, *self.ways.entrances})
         to = next_host(self.host, with_entrance)
         for address, port in self.ways.entrances.get(to, ()):
             if (":" in address) != (self.version == 6):
                 continue
-            if leads_out:
+            if has_egress:
                 problem = await _problem_of(self._stream(address, port, to))
                 self._add_result(Check.IN, to, problem and f"{problem} at {address}")
             else:

@@ -31,7 +31,7 @@ from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.protocol import Interface
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
-from plait.frontends.publishing import leads_out
+from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
 from plait.intent.ports.port_spec import PortSettings
@@ -87,7 +87,7 @@ class DockerEndpoints:
         self._attachments = attachments
         self._networks = networks
         self._starting = starting
-        starting.has_endpoint = lambda id: not self.may_have_leftovers and _short(id) in self._by_id
+        starting.has_endpoint = lambda id: not self.may_have_leftovers and _short_id(id) in self._by_id
         self._own = site.own
         self._by_key: dict[str, _Endpoint] = {}
         self._by_id: dict[str, _Endpoint] = {}
@@ -116,44 +116,43 @@ class DockerEndpoints:
             found = await self._site.nearest(docker.project, docker.network).networks.get(docker.network)
             refuse_small_mtu(self._site.engine.view, found)
 
-    async def reserve(self, pool: str, address: str, mac: str) -> str:
-        """Plug in an endpoint with `address` ("": any of the pool); returns it with its prefix length.
+    async def reserve(self, pool_id: str, address: str, mac: str) -> str:
+        """Handle RequestAddress: plug in an endpoint with `address` ("": any), and return it as a CIDR.
 
         For an address of the other family, the MAC identifies the endpoint. A repeated call gets the
         same answer. Raises IntentError, Invalid, StoreError, LinkUnusable.
         """
-        docker, of = await self._networks.with_pool(pool)
+        docker, pool = await self._networks.with_pool(pool_id)
         asked = str(checks.ip(address)) if address else None
         mac = checks.mac(mac)
         key = key_of(docker.network, mac)
         port = await self._existing_port(key)
         if port is None:
-            subnets = (of.subnet,) if asked is None else ()
-            port = await self._begin(docker, mac, (asked,) if asked else (), subnets)
+            subnets = (pool.subnet,) if asked is None else ()
+            port = await self._create_port(docker, mac, (asked,) if asked else (), subnets)
         elif self._has_endpoint(key, port):
-            raise _twice(mac)
-        if (fixed := _find(port, of, asked)) is None:
+            raise _duplicate_mac(mac)
+        if (fixed := _find_address(port, pool, asked)) is None:
             preferred = self._by_key[key].preferred if key in self._by_key else ()
             more = PortSpec(
                 network=port.network,
                 addresses=(asked,) if asked else (),
-                subnets=() if asked else (of.subnet,),
+                subnets=() if asked else (pool.subnet,),
                 preferred=preferred,
             )
             port = await self._own.add_address(port, more)
-            fixed = _find(port, of, asked)
+            fixed = _find_address(port, pool, asked)
         assert fixed is not None
-        return f"{fixed.address}/{checks.prefix(of.prefix).prefixlen}"
+        return f"{fixed.address}/{checks.prefix(pool.prefix).prefixlen}"
 
-    async def release(self, pool: str, address: str) -> None:
-        """Take out an endpoint that Docker has reserved an address for, and nothing else. Raises
-        StoreError."""
+    async def release(self, pool_id: str, address: str) -> None:
+        """Handle ReleaseAddress: remove the endpoint, unless a container has it. Raises StoreError."""
         with suppress(NotFound):
-            docker, of = await self._networks.with_pool(pool)
+            docker, pool = await self._networks.with_pool(pool_id)
             if (docker.network, address) in self._to_release:
                 self._to_release.remove((docker.network, address))
                 return
-            owner = self._own.records.items.get(keys.address(of.subnet, address))
+            owner = self._own.records.items.get(keys.address(pool.subnet, address))
             if owner is not None and (port := self._own.records.port(owner.value.decode())) is not None:
                 has_link = port.device is not None and await self._site.links.exists(port.device)
                 if not (_has_joined(port) and has_link):
@@ -162,10 +161,10 @@ class DockerEndpoints:
     async def create(
         self, network: str, endpoint: str, wanted: Interface, groups: tuple[str, ...] = ()
     ) -> Interface:
-        """Know an endpoint by its id; returns what was left to us. A repeated call gets the same answer.
-        `groups` (names) are to filter it.
+        """Handle CreateEndpoint: record the id, and return the MAC and addresses that Docker left open.
 
-        Where addresses are another IPAM driver's, it is plugged in now. Raises as `reserve`.
+        `groups` (names) are to filter it. With another IPAM driver, its port is created only now. A repeated
+        call gets the same answer. Raises as `reserve`.
         """
         docker = await self._networks.get(network)
 
@@ -174,14 +173,14 @@ class DockerEndpoints:
 
         filtering = await self._own.locally(docker.project, group_ids)
         mac = checks.mac(wanted.mac_address) if wanted.mac_address else addresses.mac_of(endpoint)
-        key, id = key_of(docker.network, mac), _short(endpoint)
+        key, id = key_of(docker.network, mac), _short_id(endpoint)
         asked = tuple(
-            str(checks.ip(each.partition("/")[0])) for each in (wanted.address, wanted.address_v6) if each
+            str(checks.ip(cidr.partition("/")[0])) for cidr in (wanted.address, wanted.address_v6) if cidr
         )
-        port = await self._existing_port(key) or await self._begin(docker, mac, asked, ())
+        port = await self._existing_port(key) or await self._create_port(docker, mac, asked, ())
         is_known = self._key_of(endpoint) == key
         if not is_known and self._has_endpoint(key, port):
-            raise _twice(mac)
+            raise _duplicate_mac(mac)
         if missing := set(asked) - set(port.ips):
             raise IntentError(
                 f"address {min(missing)} is of another network than this one",
@@ -194,7 +193,7 @@ class DockerEndpoints:
                 raise LinkUnusable(self._own.lost.get(port.id, str(error))) from None
         if not _has_joined(port):
             self._by_id[id] = self._by_key[key] = _Endpoint(key, _State.CREATED, port.id, groups=filtering)
-        chosen = {} if asked else await self._chosen(docker, port)
+        chosen = {} if asked else await self._addresses_by_version(docker, port)
         return Interface(
             mac_address="" if wanted.mac_address else mac,
             address=chosen.get(4, ""),
@@ -202,11 +201,11 @@ class DockerEndpoints:
         )
 
     async def join(self, endpoint: str, namespace: str | None, groups: tuple[str, ...]) -> Attached:
-        """The endpoint as soon as it is up; `namespace` is its container's, `groups` (ids) filter it, too.
+        """Handle Join: return once it is up. `namespace` is its container's; `groups` (ids) filter it, too.
 
         Raises NotFound, IntentError (NotUp), StoreError.
         """
-        id, port = _short(endpoint), await self.port(endpoint)
+        id, port = _short_id(endpoint), await self.port(endpoint)
         known = self._by_id.get(id)
         if known is None or port is None or (known.state is _State.INHERITED and not _has_joined(port)):
             reason = self._own.lost.get(known.port if known else "", f"endpoint {id!r} is not known here")
@@ -228,26 +227,28 @@ class DockerEndpoints:
         Docker networks that the container may have besides (None: any). Raises StoreError, OSError.
         """
         view = self._site.engine.view
-        others = self._beside(attached.port)
-        known = [has.inside for each in others if (has := interface_config(Lens(view), each)) is not None]
-        dockers = [each for each in await self._networks.all() if {None, each.id} & networks]
+        others = self._other_ports(attached.port)
+        known = [
+            config.inside for port in others if (config := interface_config(Lens(view), port)) is not None
+        ]
+        dockers = [docker for docker in await self._networks.all() if {None, docker.id} & networks]
         taken = [
             *(route.destination for routes in known for route in routes),
-            *(pool.prefix for each in dockers for pool in each.pools),
+            *(pool.prefix for docker in dockers for pool in docker.pools),
             # Bridges of Docker's own, among others.
             *(
-                each.prefix
-                for each in await self._site.links.reached()
-                if each.is_on_link and each.device != DEVICE
+                reached.prefix
+                for reached in await self._site.links.reached()
+                if reached.is_on_link and reached.device != DEVICE
             ),
         ]
         spans = [span(prefix) for prefix in taken]
-        found = [
-            each
-            for each in attached.config.inside
-            if not any(span(each.destination).overlaps(at) for at in spans)
+        free = [
+            route
+            for route in attached.config.inside
+            if not any(span(route.destination).overlaps(used) for used in spans)
         ]
-        return list({each.destination: each for each in found}.values())
+        return list({route.destination: route for route in free}.values())
 
     async def route_to_resolver(self, attached: Attached, *, lacks_egress: bool) -> list[Route]:
         """Return the route to the host's resolver, if this endpoint is to have it. Raises StoreError.
@@ -255,20 +256,20 @@ class DockerEndpoints:
         A bridge or a VPN may take the default route at any time, so a container's first endpoint has it. So
         does its first one without egress, by a longer prefix: Docker refuses the same destination twice.
         """
-        others = self._beside(attached.port)
+        others = self._other_ports(attached.port)
         if others and not lacks_egress:
             return []
-        ways_out = [await leads_out(self._site, each.project, each.network) for each in others]
+        have_egress = [await network_has_egress(self._site, port.project, port.network) for port in others]
         # One route is enough, and that of IPv4 comes first: a container may have IPv6 turned off.
-        for gateway in attached.config.gateways[:1] if all(ways_out) else ():
+        for gateway in attached.config.gateways[:1] if all(have_egress) else ():
             resolver = ip_network(any_resolver(version=6 if ":" in gateway else 4))
             return [Route(str(resolver if lacks_egress else resolver.supernet()), gateway)]
         return []
 
-    def _beside(self, port: Port) -> list[Port]:
+    def _other_ports(self, port: Port) -> list[Port]:
         """Return the other ports of a port's container."""
         beside = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
-        return [each for each in beside if isinstance(each, Port) and each.id != port.id]
+        return [other for other in beside if isinstance(other, Port) and other.id != port.id]
 
     async def port(self, endpoint: str) -> Port | None:
         """Return the endpoint's port, if it has one. Raises StoreError."""
@@ -277,19 +278,19 @@ class DockerEndpoints:
 
     def groups_of(self, endpoint: str) -> tuple[str, ...]:
         """Return the ids of the groups that an endpoint's options name, if this agent has created it."""
-        known = self._by_id.get(_short(endpoint))
+        known = self._by_id.get(_short_id(endpoint))
         return () if known is None else known.groups
 
     def loss_of(self, endpoint: str, *, is_ours: bool) -> str | None:
         """Return why an endpoint has no port; None if Docker has deleted it, or another driver has it."""
-        known = self._by_id.get(_short(endpoint))
-        if _short(endpoint) in self._deleted or (known is None and not is_ours):
+        known = self._by_id.get(_short_id(endpoint))
+        if _short_id(endpoint) in self._deleted or (known is None and not is_ours):
             return None
         return self._own.lost.get(known.port if known else "", "it was deleted")
 
     async def remove(self, endpoint: str) -> None:
         """Remove an endpoint; a missing one is no error."""
-        self._deleted.append(_short(endpoint))
+        self._deleted.append(_short_id(endpoint))
         if (key := self._key_of(endpoint)) is not None:
             with suppress(StoreError):
                 if (port := await self._attachments.port(key)) is not None:
@@ -326,12 +327,12 @@ class DockerEndpoints:
             return ()
         return next((former.take(device) for name, device in devices.items() if name in starting), ())
 
-    async def _begin(
+    async def _create_port(
         self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]
     ) -> Port:
         key = key_of(docker.network, mac)
         if key in self._by_key and self._by_key[key].state is _State.BEGINNING:
-            raise _twice(mac)
+            raise _duplicate_mac(mac)
         new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
         try:
             new.preferred = await self._former_addresses(docker)
@@ -356,13 +357,13 @@ class DockerEndpoints:
         new.state, new.port = _State.ADDRESSED, port.id
         return port
 
-    async def _chosen(self, docker: DockerNetwork, port: Port) -> dict[int, str]:
+    async def _addresses_by_version(self, docker: DockerNetwork, port: Port) -> dict[int, str]:
         """A port's addresses by their families, with prefix length."""
-        found = {}
+        by_version = {}
         for fixed in reversed(port.addresses):
             subnet = await self._own.intent(docker.project).subnets.get(fixed.subnet)
-            found[subnet.version] = f"{fixed.address}/{checks.prefix(subnet.prefix).prefixlen}"
-        return found
+            by_version[subnet.version] = f"{fixed.address}/{checks.prefix(subnet.prefix).prefixlen}"
+        return by_version
 
     def _has_endpoint(self, key: str, port: Port) -> bool:
         """Whether Docker knows an endpoint at this attachment."""
@@ -370,7 +371,7 @@ class DockerEndpoints:
 
     def _key_of(self, endpoint: str) -> str | None:
         """Return the endpoint's attachment."""
-        id = _short(endpoint)
+        id = _short_id(endpoint)
         if id not in self._by_id:
             # Earlier versions kept the id as the port's host name.
             for port in self._site.engine.view.all(Port):
@@ -388,7 +389,7 @@ def _interface(device: str) -> str:
     return f"c{device[1:]}"
 
 
-def _short(endpoint: str) -> str:
+def _short_id(endpoint: str) -> str:
     """Return an id as Docker shows it."""
     return endpoint[:12]
 
@@ -398,13 +399,13 @@ def _has_joined(port: Port) -> bool:
     return port.name != port.id
 
 
-def _twice(mac: str) -> Taken:
+def _duplicate_mac(mac: str) -> Taken:
     return Taken(f"MAC {mac} is another container's on this host", "choose another, or leave it out")
 
 
-def _find(port: Port, of: DockerPool, asked: str | None) -> FixedAddress | None:
+def _find_address(port: Port, pool: DockerPool, asked: str | None) -> FixedAddress | None:
     """The address of a port that was asked for, or else the one of a pool."""
-    for each in port.addresses:
-        if each.address == asked if asked is not None else each.subnet == of.subnet:
-            return each
+    for fixed in port.addresses:
+        if fixed.address == asked if asked is not None else fixed.subnet == pool.subnet:
+            return fixed
     return None

@@ -42,7 +42,7 @@ from plait.frontends.engines.provisioning import (
     provide,
     retract,
 )
-from plait.frontends.publishing import leads_out
+from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.model import addresses, checks
@@ -318,7 +318,7 @@ class DockerNetworks:
         for id in ids:
             if id is None or (docker := dockers.get(id)) is None or docker.has_docker_gateway:
                 return True
-            if await leads_out(self._site, docker.project, docker.network, docker.external):
+            if await network_has_egress(self._site, docker.project, docker.network, docker.external):
                 return True
         return False
 

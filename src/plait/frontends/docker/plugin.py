@@ -56,7 +56,7 @@ from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import common_groups, read_member
 from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import serving
-from plait.frontends.publishing import has_router_egress, leads_out
+from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
 from plait.intent.closing import closed_group
 from plait.model import checks
@@ -332,7 +332,7 @@ class DockerPlugin(Part):
 
     async def _may_be_egress(self, docker: DockerNetwork, *, publishes: bool) -> bool:
         """Whether a container may leave by this network. A physical gateway publishes no ports."""
-        leads = has_router_egress if publishes else leads_out
+        leads = has_router_egress if publishes else network_has_egress
         return await leads(self._site, docker.project, docker.network, docker.external)
 
     async def _publish(self, request: EndpointRequest) -> Reply:

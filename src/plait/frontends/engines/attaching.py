@@ -53,7 +53,7 @@ async def attach(
     new = Container(id=id, members=(member,), workload=settings.workload, namespace=port.namespace or "")
     known = reconciler.containers.get(id, new)
     new = replace(new, foreign_networks=known.foreign_networks, has_foreign_egress=known.has_foreign_egress)
-    others = (each for each in known.endpoints if each.port != port.id and own.records.port(each.port))
+    others = (other for other in known.endpoints if other.port != port.id and own.records.port(other.port))
     endpoint = ContainerEndpoint(port=port.id, project=port.project, network=network.id, options=settings)
     try:
         refusals = await reconciler.put(replace(new, endpoints=(*others, endpoint)))

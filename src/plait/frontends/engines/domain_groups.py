@@ -43,7 +43,7 @@ async def groups_for(intent: Intent, destinations: Collection[Destination]) -> t
     """
     if not destinations:
         return ()
-    wanted = {_digest([each]): each for each in destinations}
+    wanted = {_digest([allowed]): allowed for allowed in destinations}
     name = group_name(destinations)
     try:
         group = await intent.groups.get(name)
@@ -53,7 +53,7 @@ async def groups_for(intent: Intent, destinations: Collection[Destination]) -> t
                 name, isolated=True, ingress=Action.ALLOW, egress=Action.DENY, restrict_dns=True
             )
         group = await intent.groups.get(name)
-    for rule in wanted.keys() - {each.name for each in await intent.rules.list(group.id)}:
+    for rule in wanted.keys() - {existing.name for existing in await intent.rules.list(group.id)}:
         domain, protocol, ports = wanted[rule]
         with suppress(Taken):
             await intent.rules.add(
@@ -71,5 +71,5 @@ async def remove_unused(intent: Intent) -> None:
 
 
 def _digest(destinations: Collection[Destination]) -> str:
-    text = ",".join(sorted({f"{each.domain} {each.protocol} {each.ports}" for each in destinations}))
+    text = ",".join(sorted({f"{to.domain} {to.protocol} {to.ports}" for to in destinations}))
     return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
