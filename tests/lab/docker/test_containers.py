@@ -187,6 +187,7 @@ def test_hundreds_of_published_ports_keep_no_container_from_starting(
     before = lab.frontend.run(lambda intent: intent.store.snapshot(keys.PUBLICATIONS)).revision
     watch = FlowWatch.start(lab.host("h1"))
     start(engines["h1"], web, "media", "--publish", "10000-10599:10000-10599/udp")
+    wait_until(lambda: len(lab.frontend.run(lambda intent: intent.published.list())) >= 600, "all are stored")
     after = lab.frontend.run(lambda intent: intent.store.snapshot(keys.PUBLICATIONS))
     assert len(after.items) == 600
     assert after.revision - before < 60, "commits"
