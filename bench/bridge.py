@@ -32,7 +32,7 @@ from tests.lab.docker.containers import WAIT, says
 from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 
 from frame.figures import at_most
-from frame.meters import cpu_with_children_s, pids
+from frame.meters import cpu_s, cpu_with_children_s, pids
 from frame.record import Record
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
@@ -58,13 +58,17 @@ SETTLES_S = 0.5
 
 
 class Comparison:
-    def __init__(self, agents: dict[str, int], engines: dict[str, Engine], turns: int) -> None:
+    def __init__(self, labs: dict[str, Lab], engines: dict[str, Engine], turns: int) -> None:
         self.engines, self.count = engines, turns
         self.record = Record("bridge")
         self._docker = f"Docker {engines[PLAIT].ask('GET', '/version')['Version']}"
         self.took_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         self._cpu_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-        self._agents = agents
+        self._agents = {who: pids(lab)["h1/agent"] for who, lab in labs.items()}
+        self._daemons = [
+            pid for name, pid in pids(labs[PLAIT]).items() if name.startswith("h1/ovs") or "etcd" in name
+        ]
+        self._daemons_ms: dict[str, list[float]] = defaultdict(list)
 
     def turns(self, count: int = 0) -> Iterator[tuple[str, Engine]]:
         for turn in range(count or self.count):
@@ -72,7 +76,10 @@ class Comparison:
 
     def measure(self, what: str, who: str, command: Callable[[], object]) -> None:
         before = cpu_with_children_s(self._agents.get(who, 0))
+        daemons_s = sum(map(cpu_s, self._daemons))
         self.took_ms[what][who].append(elapsed_ms(command))
+        if who == PLAIT:
+            self._daemons_ms[what].append(1000 * (sum(map(cpu_s, self._daemons)) - daemons_s))
         time.sleep(SETTLES_S)
         if who in self._agents:
             self._cpu_ms[what][who].append(1000 * (cpu_with_children_s(self._agents[who]) - before))
@@ -83,6 +90,8 @@ class Comparison:
                 self.record.add(what, values, who=who, at=self._docker)
             goal = at_most(GOALS[what]) if what in GOALS else None
             self.record.add(f"{what}, ratio", ratios(sides, BRIDGE), unit="x", goal=goal)
+            if what in self._daemons_ms:
+                self.record.add(f"{what}, the CPU of Open vSwitch and etcd", self._daemons_ms[what])
             for who, values in (cpu_ms := self._cpu_ms[what]).items():
                 self.record.add(f"{what}, the agent's CPU", values, who=who)
                 if who != PLAIT:
@@ -221,9 +230,7 @@ def main() -> None:
             labs[who], engines[who] = stack.enter_context(earlier_host(options.earlier))
         for engine in engines.values():
             engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
-        sides = Comparison(
-            {who: pids(each)["h1/agent"] for who, each in labs.items()}, engines, options.turns
-        )
+        sides = Comparison(labs, engines, options.turns)
         for part in options.parts:
             parts[part](sides)
             sides.report()
