@@ -8,6 +8,7 @@ import yaml
 from tests.lab.kubernetes import objects
 from tests.lab.kubernetes.pods import fetch, is_closed, listen, settle, soon, source_seen, start
 
+from plait.intent.services.service_spec import MAX_PORTS
 from plait.lab.engine import start_engines
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
@@ -224,7 +225,7 @@ def test_a_refusal_closes_and_is_an_event_and_a_problem(cluster, namespace):
     # Kubernetes takes leading zeros, which other programs read as octal.
     odd = objects.policy(f"{place}/odd", WEB, ingress=[{}, {"from": [{"ipBlock": {"cidr": "010.0.0.0/8"}}]}])
     many = objects.service(
-        f"{place}/many", WEB, *({"name": f"p{each}", "port": each} for each in range(1, 40))
+        f"{place}/many", WEB, *({"name": f"p{each}", "port": each} for each in range(1, MAX_PORTS + 2))
     )
     cluster.kubectl("apply", objects=[odd, many])
 
