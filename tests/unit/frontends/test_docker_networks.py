@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from tests.unit.frontends.sites import site_of
@@ -10,7 +10,7 @@ from tests.unit.frontends.sites import site_of
 from plait.agent.options.config import Config
 from plait.frontends.docker.networks import MOST_PROPOSED, DockerNetworks
 from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, Pool, PoolRequest
-from plait.intent import Intent, IntentError, InUse, PortSpec, audit
+from plait.intent import Intent, IntentError, InUse, PortSpec, Stale, audit
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import V6Egress
@@ -80,6 +80,21 @@ async def test_hosts_meet_by_the_network_s_name_whatever_pool_they_were_given(cl
     assert other.pools[0].id != prefix
     assert one.pools[0].subnet == other.pools[0].subnet
     assert await audit(cluster.store) == []
+
+
+@pytest.mark.parametrize("step", ["agent.replica.writer.delete_ports", "frontends.docker.networks.give_up"])
+async def test_a_network_is_removed_although_a_step_first_loses_to_other_writers(cluster, step):
+    site = site_of(Config(host="h1"), cluster.store)
+    host = DockerNetworks(site)
+    id = await cluster.create(host, network="web")
+    port = await site.own.create("default", PortSpec(network="web", host="h1", device="p0123-012345678"))
+    await site.own.write()
+    with patch(f"plait.{step}", side_effect=Stale("others change it", "try again")):
+        site.own.remove(port)
+        await host.remove(id)
+    assert site.own.writer.problems
+    await site.own.write()
+    assert await cluster.prefixes() == {}
 
 
 async def test_all_hosts_at_once_make_one_network_and_remove_it(cluster: Cluster) -> None:

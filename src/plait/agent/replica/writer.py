@@ -9,6 +9,7 @@ A retired port has no claim left, and its addresses are the host's spare ones. E
 first, so it can be repeated after a crash or a lost answer.
 """
 
+from asyncio import CancelledError
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -34,7 +35,7 @@ from plait.model.external import FloatingAddress, Publication
 from plait.model.policy import PERSONAL
 from plait.model.services import Backend, BackendHealth
 from plait.store import keys, relations
-from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, Write
+from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, StoreError, Write
 from plait.store.kinds import CLAIM, has_trait, key_of, records_of, records_of_all, type_at
 from plait.store.reads import Items, as_read, decode_all, portions, read_all
 
@@ -89,10 +90,9 @@ class Writer:
         await self._write_publications(of(Publication, removed=True))
         for step, changes, together in steps:
             await in_flight(changes, partial(take, step), at_once=min(together, len(changes)))
-        while self._untidy and self.tidy is not None:
+        for docker in tuple(self._untidy):
             with self._refusal_noted():
-                await self.tidy(self._untidy[0])
-            del self._untidy[0]
+                await self._tidy(docker)
         await self._write_publications(of(Publication, removed=False))
         self._records.settle({key: change for key, change in pending.items() if self._is_obsolete(key)})
 
@@ -281,11 +281,28 @@ class Writer:
         self._records.settle({key: change})
 
     async def _delete_network(self, key: str, change: Pending) -> None:
-        await self._store.verify([key])
+        stored = decode_all(DockerNetwork, (await self._store.verify([key])).items)
+        if any(self._has_ports_to_delete(docker.network) for docker in stored):
+            return  # `tidy` would find the network in use, and nobody would remove it later.
         docker = await remove_docker(self._store, self._host, key.rpartition("/")[2])
         if docker is not None:
             self._untidy.append(docker)
         self._records.settle({key: change})
+
+    def _has_ports_to_delete(self, network: str) -> bool:
+        removed = (key for key, change in self._records.pending.items() if change.value is None)
+        stored = (self._records.stored_value(key) for key in removed if type_at(key) is Port)
+        return any(value and decode(Port, value).network == network for value in stored)
+
+    async def _tidy(self, docker: DockerNetwork) -> None:
+        """Only a conflict with other writers, or a failure of the store, is worth another attempt."""
+        if self.tidy is not None:
+            self._untidy.remove(docker)
+            try:
+                await self.tidy(docker)
+            except (Stale, StoreError, CancelledError):
+                self._untidy.append(docker)
+                raise
 
 
 def _retired(port: Port) -> Port:
