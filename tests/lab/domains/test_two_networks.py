@@ -21,6 +21,7 @@ from plait.lab.engine import Engine, start_engines
 from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("dockerd"), reason="needs Docker")]
@@ -73,7 +74,12 @@ def test_answers_about_a_container_agree_with_its_packets(shop: Shop, api: str) 
     def passing() -> list[bool]:
         return [shop.pings(each, address(shop.engine, "shop-api-1", at)) for each, at in clients.items()]
 
-    assert set(shop.plait(f"who {api} -q").split()) == clients.keys()
+    # As on a bridge, the host reaches the containers of an internal network from its gateway's address.
+    inside = address(shop.engine, "shop-api-1", "back")
+    gateway = f"{inside.rpartition('.')[0]}.1"
+    host = Pinger(shop.engine.host.namespace, [inside], interval_s=0.02)
+    assert host.run(count=3, wait_s=5).received
+    assert set(shop.plait(f"who {api} -q").split()) == {*clients, f"{gateway}/32"}
     for each in clients:
         assert shop.plait(f"why {each} {api}").startswith("passes")
         assert "delivered to shop-api-1" in shop.plait(f"trace {each} {api} --live")

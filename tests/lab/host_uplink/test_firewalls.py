@@ -39,8 +39,10 @@ for each in usr etc; do
 done
 cp -rn "$1/lib/." /usr/lib/
 cp /usr/share/ufw/ufw.conf /usr/share/ufw/iptables/*.rules /etc/ufw/
-touch "$3"
+mkdir "$2/lab" && mount --bind "$4" "$2/lab"  # The lab may be below /run.
 for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
+mkdir -p "$4" && mount --bind "$2/lab" "$4"
+touch "$3"
 exec sleep infinity
 """
 _CLOSE = "from plait.cli.cluster import firewall, steps; firewall.close(steps.options_with({}))"
@@ -56,7 +58,8 @@ def firewalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tupl
         h1, made, layers = lab.host("h1"), tmp_path / "made", tmp_path / "layers"
         layers.mkdir()
         enter = ["nsenter", f"--net={netns.RUN_NETNS / h1.namespace}"]
-        command = [*enter, "unshare", "--mount", "sh", "-c", _MAKE, "sh", ROOT, str(layers), str(made)]
+        paths = map(str, (ROOT, layers, made, lab.directory))
+        command = [*enter, "unshare", "--mount", "sh", "-c", _MAKE, "sh", *paths]
         box = spawn(command, name="h1/firewalls", journal=lab.journal.path, log=tmp_path / "log")
         wait_until(made.exists, "the firewalls' files are there")
         there = f"nsenter --target {box.id.pid} --mount --net env DBUS_SYSTEM_BUS_ADDRESS=unix:path=/run/bus"
