@@ -174,7 +174,8 @@ def _parts(name: str) -> Iterator[tuple[Lab, Database, nova.Nova]]:
 def _start_agents(lab: Lab, ear: nova.Nova) -> None:
     for host in lab.hosts.values():
         uplinks = f"{PHYSICAL}:{OUTSIDE_BRIDGE},{_into_rack(host, lab.settings.datapath)}"
-        host.start_agent(bridge_mappings=uplinks, **ear.agent_options)
+        # As installed, a host keeps its endpoints when its agent takes longer than a lease to restart.
+        host.start_agent(bridge_mappings=uplinks, unattended_ttl_s=None, **ear.agent_options)
     lab.wait_ready(*lab.hosts)
 
 
