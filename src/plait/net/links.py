@@ -279,6 +279,26 @@ def states() -> dict[str, LinkState]:
     return dict(_state(body) for kind, body in found if kind == _RTM_NEWLINK)
 
 
+def bridges() -> set[str]:
+    """Return the names of Linux bridges. The kernel filters, unless it lacks their module. Raises OSError."""
+    question = _LINK.pack(0, 0, 0, 0, 0) + attribute(_IFLA_LINKINFO, _text(_IFLA_INFO_KIND, "bridge"))
+    answers = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, question)
+    found = (_state(body) for kind, body in answers if kind == _RTM_NEWLINK)
+    return {name for name, state in found if state.kind == "bridge"}
+
+
+def alias_of(device: str) -> str:
+    """Return a device's alias; "" if it has none, or does not exist. Raises OSError."""
+    if not exists(device):
+        return ""
+    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
+    return _alias_in(body)
+
+
+def _alias_in(body: bytes) -> str:
+    return dict(attributes(body[_LINK.size :])).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
+
+
 def mac(device: str) -> str:
     """Return the MAC of a device here; "" if it has none. Raises OSError."""
     (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
@@ -297,8 +317,7 @@ def aliases(prefix: str) -> dict[str, str]:
     found = {}
     for kind, body in ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, _LINK.pack(0, 0, 0, 0, 0)):
         if kind == _RTM_NEWLINK and (name := name_in(body)).startswith(prefix):
-            fields = dict(attributes(body[_LINK.size :]))
-            found[name] = fields.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
+            found[name] = _alias_in(body)
     return found
 
 

@@ -82,9 +82,8 @@ def remove_from_kernel(owner: str) -> None:
 
 def _engines_bridges(named: frozenset[str]) -> tuple[str, ...]:
     """Return the bridges of container engines. Their networks are isolated from all others."""
-    bridges = (name for name, state in links.states().items() if state.kind == "bridge")
     named -= link.default_devices()  # Docker can also use the bridge of the host's default route.
-    return tuple(sorted(name for name in bridges if name in named or _ENGINES_BRIDGE.fullmatch(name)))
+    return tuple(sorted(name for name in links.bridges() if name in named or _ENGINES_BRIDGE.fullmatch(name)))
 
 
 def _leaves_stale(before: Ruleset, after: Ruleset) -> bool:

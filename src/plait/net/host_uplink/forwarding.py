@@ -28,7 +28,7 @@ _MOST_GUARDED = 7
 
 def guarded() -> Guarded:
     """Return the devices that are guarded now. Raises OSError."""
-    words = (word.partition("=") for word in links.aliases(DEVICE).get(DEVICE, "").split())
+    words = (word.partition("=") for word in links.alias_of(DEVICE).split())
     return {int(key[-1]): tuple(filter(None, names.split(":"))) for key, _, names in words if key in _KEYS}
 
 
@@ -58,7 +58,7 @@ def switch_on(versions: Iterable[int]) -> None:
 
 def switch_off(versions: Iterable[int]) -> None:
     """Stop forwarding, unless the host has a Linux bridge, whose containers may need it by now."""
-    if all(each.kind != "bridge" for each in links.states().values()):
+    if not links.bridges():
         for version in versions:
             _SWITCH[version].write_text("0")
 

@@ -85,7 +85,7 @@ def ensure(
 
 def belongs_to(owner: str) -> bool:
     """Return whether the link exists, and is this owner's. Raises OSError."""
-    return links.exists(TO_SWITCH) and links.aliases(TO_SWITCH).get(TO_SWITCH) == owner
+    return links.alias_of(TO_SWITCH) == owner
 
 
 def _missing_settings() -> Iterator[str]:
