@@ -21,11 +21,12 @@ pytestmark = [
 # The daemon has its own /run, users and bus, so nothing is written to this machine.
 _RESOLVED = """
 set -e
+cd "$0"  # It may be below /run.
+mount --bind passwd /etc/passwd
 mount -t tmpfs tmpfs /run
-mount --bind "$0/passwd" /etc/passwd
 mkdir -p /run/systemd/resolved.conf.d
-cp "$0/resolved.conf" /run/systemd/resolved.conf.d/
-exec "$0/unpacked" lib/systemd/systemd-resolved
+cp resolved.conf /run/systemd/resolved.conf.d/
+exec ./unpacked lib/systemd/systemd-resolved
 """
 _BUS = """<busconfig><listen>unix:abstract=laptop</listen><policy context="default"><allow user="*"/>
 <allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>"""
