@@ -42,6 +42,7 @@ from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SOURCE as PORTS
 from plait.agent.switch.database import SwitchDatabase
 from plait.agent.switch.flows import FlowProgramming
+from plait.agent.switch.open_connections import OpenConnections
 from plait.agent.switch.stale_connections import Mappings, RemovedBackends
 from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
@@ -217,6 +218,8 @@ class Driver:
             self._database, FlowProgramming(engine, parts, self.switch, access, portion=config.bundle_flows)
         )
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
+        if access.is_local:
+            parts.add(OpenConnections(engine))
         parts.add(Arrivals(engine, self.store), MachineTaps(engine, is_local=access.is_local))
 
     def _wire_reports(self) -> None:

@@ -162,3 +162,41 @@ def test_two_endpoints_without_groups_are_cut_and_connected_again(
         lab.frontend.run(lambda intent: intent.connections.connect(*pair))
         wait_until(lambda: ping(one, other, family) and ping(other, one, family), "they reach each other")
         wait_until(connection.carries, "the connection goes on")
+
+
+@pytest.mark.parametrize(
+    "filtered", ["both", *(pytest.param(end, marks=pytest.mark.slow) for end in ("client", "server"))]
+)
+def test_a_waiting_client_gets_its_answer_after_a_first_group_only_if_a_rule_allows_it(
+    lab, network, group, endpoint, rule, family, filtered
+):
+    of, closed = network(), group(egress=Action.DENY)
+    server, client = endpoint(of, "h1"), endpoint(of, "h2")
+    ends = {"client": [client], "server": [server], "both": [client, server]}[filtered]
+    for direction in Direction:
+        rule(closed, direction, protocol=Protocol.TCP, ports=(80, 80), on=())
+
+    def change(end, **settings):
+        lab.frontend.run(lambda intent: intent.ports.set(end.name, **settings))
+
+    for end in (client, server):
+        change(end, namespace=str(netns.RUN_NETNS / end.namespace))
+    with connected(client, server, family) as allowed, connected(client, server, family, 81) as denied:
+        assert allowed.carries()
+        assert denied.carries()
+        port = f"sport={allowed.there.getsockname()[1]},dport=80),reply"
+
+        def is_tracked(end):
+            lines = end.host.switch.appctl("dpctl/dump-conntrack").splitlines()
+            return any(port in line and "state=ESTABLISHED" in line for line in lines)
+
+        for end in ends:
+            change(end, groups=(closed.id,))
+        wait_until(lambda: all(map(is_tracked, ends)), "the trackers know the idle connection")
+        for connection in (allowed, denied):
+            connection.here.send(b"order")
+        allowed.there.settimeout(10)
+        assert allowed.there.recv(5) == b"order"
+        denied.there.settimeout(PATIENCE_S)
+        with pytest.raises(TimeoutError):
+            denied.there.recv(5)

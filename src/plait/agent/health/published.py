@@ -20,7 +20,7 @@ from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.view.records import Attachment
-from plait.net.listeners import ListeningSocket, listeners_in
+from plait.net.listeners import SocketEnd, listeners_in
 from plait.protocols.unanswered_probes import UnansweredProbes
 
 START_S = 60.0
@@ -96,7 +96,7 @@ class PublishedListeners(Part):
 
 def _read_listeners(
     published: Mapping[_Container, list[Publication]],
-) -> dict[_Container, frozenset[ListeningSocket]]:
+) -> dict[_Container, frozenset[SocketEnd]]:
     by_container = {
         container: listeners_in(container.namespace, first.inside[0])
         for container, (first, *_) in published.items()
@@ -105,7 +105,7 @@ def _read_listeners(
 
 
 def _match_listeners(
-    published: Collection[Publication], listeners: Collection[ListeningSocket]
+    published: Collection[Publication], listeners: Collection[SocketEnd]
 ) -> Iterator[tuple[Publication, bool]]:
     """Yield each published port, and whether a server listens for it at one of its addresses.
 
@@ -124,7 +124,7 @@ def _match_listeners(
     return ((publication, publication.target_port in served) for publication in published)
 
 
-def _problem(publication: Publication, port: Port, listeners: Collection[ListeningSocket]) -> Problem:
+def _problem(publication: Publication, port: Port, listeners: Collection[SocketEnd]) -> Problem:
     number, endpoint = publication.target_port, (*port.aliases, port.name)[0]
     if bound := sorted(listener.address for listener in listeners if listener.port == number):
         fault = fault_kinds.PUBLISHED_LOCAL(endpoint=endpoint, port=number, address=bound[0])
