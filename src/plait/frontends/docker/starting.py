@@ -43,6 +43,8 @@ class StartingContainers:
         """The endpoints and the network namespace of running containers, by id."""
         self._inspections: dict[str, asyncio.Task[bool]] = {}
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
+        self._overdue: set[str] = set()
+        """The containers whose open inspection has outlasted a wait."""
 
     async def candidates(
         self, network: str, sandbox: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
@@ -84,6 +86,9 @@ class StartingContainers:
         candidates = sorted(
             (container for container in listed if container.may_join(network, names)), key=title
         )
+        # Docker asks for a network's addresses in turn, so a wait for each would add up.
+        if waiting := {title(container) for container in candidates if container.id in self._overdue} - {""}:
+            return waiting
         return set(map(title, await self._locked_candidates(candidates, title))) - {""}
 
     async def _locked_candidates(
@@ -121,6 +126,7 @@ class StartingContainers:
                 asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED
             )
             if not done:
+                self._overdue.update(asked.values())
                 break
             for task in done:
                 id = asked.pop(task)
@@ -146,6 +152,7 @@ class StartingContainers:
             return False
         finally:
             del self._inspections[id]
+            self._overdue.discard(id)
         return True
 
     def note(self, container: Container | None) -> None:
