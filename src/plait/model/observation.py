@@ -202,7 +202,8 @@ class Observation(Entity, frozen=True, kw_only=True, gc=False):
     """A request to report the packets of `filter` in a project, or the path of `probe`.
 
     `number` is unique among present observations, `id` among all. A host reports at most once in
-    `interval_s`, with at most `samples` samples. `has_lookups`: it also reports the names that ports resolve.
+    `interval_s`, with at most `samples` samples. `has_lookups`: it also reports the names that ports resolve,
+    and containers' open connections.
     """
 
     kind: ClassVar[str] = "observation"

@@ -1,4 +1,4 @@
-"""The TCP sockets in a container's network namespace: its listeners and its clients.
+"""The TCP sockets in a container's network namespace: its listeners and its connections.
 
 Source: sock_diag(7); include/uapi/linux/inet_diag.h.
 """
@@ -57,6 +57,13 @@ def client_connections() -> list[tuple[SocketEnd, SocketEnd]]:
         for own, peer in _sockets(_TCP_ESTABLISHED)
         if first <= own.port <= last and own.port not in listening and own.address != peer.address
     ]
+
+
+def server_connections() -> list[tuple[SocketEnd, SocketEnd]]:
+    """Return both ends of the connections that this namespace has accepted from others. Raises OSError."""
+    listening = {end.port for end in _listeners()}
+    established = _sockets(_TCP_ESTABLISHED)
+    return [(own, peer) for own, peer in established if own.port in listening and own.address != peer.address]
 
 
 def _listeners() -> Iterator[SocketEnd]:

@@ -1,21 +1,26 @@
 """Rules that are suggested from the traffic of a Compose project pass that traffic, and nothing else."""
 
+import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+import yaml
 from tests.lab.conftest import lab_name
-from tests.lab.docker.containers import address
+from tests.lab.docker.conftest import create_network
+from tests.lab.docker.containers import address, start, taking
 from tests.lab.host_uplink.conftest import plait, soon
 from tests.lab.host_uplink.servers import MOMENT_S, PATIENCE_S, ask, serving
 from tests.support.internet import Internet, resolve, upstream_of
 
 from plait.features.suggest.recording import Recording, decoded
+from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
@@ -151,3 +156,32 @@ def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab: Lab, tmp_
         wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
     with ExitStack() as stack:
         up(stack, "--force-recreate").check_rules()
+
+
+def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) -> None:
+    h1 = lab.host("h1")
+    engine = start_engines([h1], AS_INSTALLED)["h1"]
+    create_network("web", engine)
+    start(engine, "web", "cache", "--label=plait.service=queue:80:40000")
+    start(engine, "web", "worker")
+    wait_until(lambda: taking(lab, "queue"), "the service has its backend")
+    service, inside = lab.frontend.run(lambda it: it.services.get("queue")).ips[0], engine.namespaces()
+    with ExitStack() as stack:
+        for server, port, to in (
+            (inside["cache"], 40000, (service, 80)),
+            (lab.provider.far, 443, (FAR_V4, 443)),
+        ):
+            with serving(server, "server", port):
+                soon(inside["worker"], *to)
+            stack.enter_context(netns.inside(server, partial(socket.create_server, ("", port))))
+            stack.enter_context(netns.inside(inside["worker"], partial(socket.create_connection, to, 5)))
+        groups = yaml.safe_load(plait(h1, "suggest", "--for=3s"))["groups"]
+    assert {
+        (name, rule["direction"], rule.get("group", rule.get("cidr")), rule["port"])
+        for name, group in groups.items()
+        for rule in group.get("rules", ())
+    } == {
+        ("cache", "ingress", "worker", 40000),
+        ("worker", "egress", "cache", 40000),
+        ("worker", "egress", f"{FAR_V4}/32", 443),
+    }

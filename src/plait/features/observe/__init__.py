@@ -6,6 +6,7 @@ commands:   operations.py  `plait observe`; rows.py has the answers of both comm
 each host:  agent.py       questions from the store into the view, and reports back into the store
             watch.py       the state of one observation: its causes, samples, drops and next report
             names.py       the DNS names of outside addresses, and refused queries
+            sockets.py     the connections that containers have open when a recording begins
             packets.py     a tapped packet as a sample, and the real packet of a live trace
 
 Taps rewrite the flows of all apps, so they belong to the compiler (`apps/taps.py`, `apps/observing.py`).

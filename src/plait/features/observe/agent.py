@@ -23,6 +23,7 @@ from plait.features.dns.hooks import NameHooks
 from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName, ResolvedName
 from plait.features.observe.names import ResolvedNames
 from plait.features.observe.packets import EndpointIndex, TappedPacket, frame_of
+from plait.features.observe.sockets import open_connections
 from plait.features.observe.watch import HostObservation
 from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
@@ -206,7 +207,9 @@ class Observations(Part):
                 return f"its switch refuses a meter ({refusal.reason})"
             meters = {each.meter_id: each for each in await connection.dump_meter_stats()}
             watch.counters.read(engine.view, observed, meters)
-        watch.is_ready = True
+        was_ready, watch.is_ready = watch.is_ready, True
+        if of.has_lookups and not was_ready:
+            watch.receive_open(await open_connections(engine.view, self._endpoints, of.project), time.time())
         if of.probe is not None and of.stage is Stage.SEND and not watch.has_sent:
             watch.has_sent = True
             port, plugged = engine.view.get(Port, of.probe.port), engine.view.get(Attachment, of.probe.port)

@@ -79,11 +79,11 @@ class EndpointIndex:
             verdict=Verdict.DROP if packet.tap & Tap.DROP else Verdict.ALLOW,
             cause=cause,
             protocol=headers.protocol,
-            source=End(headers.source, headers.source_port, sender or self._holder(vni, headers.source)),
+            source=End(headers.source, headers.source_port, sender or self.holder(vni, headers.source)),
             destination=End(
                 headers.destination,
                 headers.destination_port,
-                receiver or self._holder(vni, headers.destination),
+                receiver or self.holder(vni, headers.destination),
             ),
             icmp_type=headers.icmp_type,
             tcp_flags=headers.tcp_flags,
@@ -96,7 +96,7 @@ class EndpointIndex:
         is_ours = port is not None and record_key(Port, port) is not None  # Not one of a rack, by EVPN.
         return is_ours and network is not None and network.project == project and network.physical is None
 
-    def _holder(self, vni: int, address: str) -> str | None:
+    def holder(self, vni: int, address: str) -> str | None:
         """Return the port that an address means in the network with this VNI."""
         self._networks = self._networks or {each.vni: each.id for each in self._view.all(Network)}
         if vni not in self._networks:

@@ -68,6 +68,7 @@ class HostObservation:
         self._counted = dict.fromkeys(DROPS)
         self._connections = SeenConnections()
         self._samples: dict[Sample, tuple[float, int]] = {}
+        self._open: dict[Sample, tuple[float, int]] = {}
         self._sent_lookups: set[tuple[str, str]] = set()
         self._sampled_at: dict[Cause, float] = {}
 
@@ -113,6 +114,11 @@ class HostObservation:
         elif self._is_new_connection(sample, packet, now):
             self._keep(replace(sample, tcp_flags=sample.tcp_flags & TCP_SYN), now)
 
+    def receive_open(self, samples: list[Sample], now: float) -> None:
+        """Keep connections that were open before. They come first in reports, because none is repeated."""
+        new = (sample for sample in samples if self._connections.is_new(sample, now, is_tracked=True))
+        self._open |= dict.fromkeys(new, (now, 1))
+
     def receive_refusal(self, refused: RefusedName, now: float) -> None:
         """Count and keep a refused DNS query, if the observation selects it."""
         of, port = self.observation, self._view.get(Port, refused.port)
@@ -148,7 +154,12 @@ class HostObservation:
 
     def take_report(self, stage: Stage, problem: str) -> Report | None:
         """Return the next report; None if the store has all of it. Set `reported` once it is written."""
-        samples, self._samples = self._samples, {}
+        if self._open:
+            samples = dict(
+                self._open.popitem() for _ in range(min(len(self._open), self.observation.samples))
+            )
+        else:
+            samples, self._samples = self._samples, {}
         lookups = self._take_lookups() if self.observation.has_lookups else ()
         self._sequence += bool(samples or lookups)
         report = Report(
