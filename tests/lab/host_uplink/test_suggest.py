@@ -166,6 +166,10 @@ def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) ->
     start(engine, "web", "worker")
     wait_until(lambda: taking(lab, "queue"), "the service has its backend")
     service, inside = lab.frontend.run(lambda it: it.services.get("queue")).ips[0], engine.namespaces()
+    # A lab's Docker has its own /run, so the agent needs another path to each namespace.
+    wait_until(lambda: "worker" in plait(h1, "port", "list"), "the store has both")
+    for name, path in inside.items():
+        lab.frontend.run(lambda it, name=name, path=path: it.ports.set(name, namespace=str(path)))
     with ExitStack() as stack:
         for server, port, to in (
             (inside["cache"], 40000, (service, 80)),
@@ -183,5 +187,5 @@ def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) ->
     } == {
         ("cache", "ingress", "worker", 40000),
         ("worker", "egress", "cache", 40000),
-        ("worker", "egress", f"{FAR_V4}/32", 443),
+        ("worker", "egress", FAR_V4, 443),
     }
