@@ -273,7 +273,8 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     the reason why it can't observe now. `has_gap`: the switch was unavailable for a time. `missed`:
     the samples of new connections in this run that exceeded the rates. `unsampled`: the other allowed
     packets that did, among which may be the first datagram of an unfiltered port. `lookups`: the ids of
-    ports, each with a name that was not reported for it yet.
+    ports, each with a name that was not reported for it yet. `unread`: the containers whose open
+    connections could not be read.
     """
 
     kind: ClassVar[str] = "report"
@@ -287,4 +288,5 @@ class Report(Entity, frozen=True, kw_only=True, gc=False):
     drops: tuple[tuple[Cause, int], ...] = ()
     missed: int = 0
     unsampled: int = 0
+    unread: int = 0
     lookups: tuple[tuple[str, str], ...] = ()

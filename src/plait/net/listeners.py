@@ -16,9 +16,7 @@ from plait.net.netlink_messages import DUMP, ask
 
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _TCP_ESTABLISHED, _TCP_LISTEN = 4, 20, 1, 10
 _REQUEST = struct.Struct("=BBxxI48x")  # inet_diag_req_v2: family, protocol, states as bits
-_ANSWER = struct.Struct(
-    "!4xHH16s16s"
-)  # inet_diag_msg: the socket's port and its peer's, then their addresses
+_ANSWER = struct.Struct("!4xHH16s16s")  # inet_diag_msg: its port and its peer's, then their addresses
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 _FORWARDING_KINDS = frozenset({"bridge", "tun", "wireguard", "vxlan", "openvswitch"})
 """Kinds of devices behind which a container may have further endpoints, such as a VPN or a VM."""

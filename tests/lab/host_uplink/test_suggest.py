@@ -168,6 +168,7 @@ def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) ->
     service, inside = lab.frontend.run(lambda it: it.services.get("queue")).ips[0], engine.namespaces()
     # A lab's Docker has its own /run, so the agent needs another path to each namespace.
     wait_until(lambda: "worker" in plait(h1, "port", "list"), "the store has both")
+    assert "whose sockets can't be read: 2" in plait(h1, "suggest", "--for=1s")
     for name, path in inside.items():
         lab.frontend.run(lambda it, name=name, path=path: it.ports.set(name, namespace=str(path)))
     with ExitStack() as stack:
@@ -179,7 +180,9 @@ def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) ->
                 soon(inside["worker"], *to)
             stack.enter_context(netns.inside(server, partial(socket.create_server, ("", port))))
             stack.enter_context(netns.inside(inside["worker"], partial(socket.create_connection, to, 5)))
-        groups = yaml.safe_load(plait(h1, "suggest", "--for=3s"))["groups"]
+        suggested = plait(h1, "suggest", "--for=3s")
+    assert "whose sockets" not in suggested
+    groups = yaml.safe_load(suggested)["groups"]
     assert {
         (name, rule["direction"], rule.get("group", rule.get("cidr")), rule["port"])
         for name, group in groups.items()

@@ -209,7 +209,8 @@ class Observations(Part):
             watch.counters.read(engine.view, observed, meters)
         was_ready, watch.is_ready = watch.is_ready, True
         if of.has_lookups and not was_ready:
-            watch.receive_open(await open_connections(engine.view, self._endpoints, of.project), time.time())
+            samples, watch.unread = await open_connections(engine.view, self._endpoints, of.project)
+            watch.receive_open(samples, time.time())
         if of.probe is not None and of.stage is Stage.SEND and not watch.has_sent:
             watch.has_sent = True
             port, plugged = engine.view.get(Port, of.probe.port), engine.view.get(Attachment, of.probe.port)

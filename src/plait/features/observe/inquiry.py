@@ -137,6 +137,11 @@ class Inquiry:
         return sum(each.unsampled for each in self._runs.values())
 
     @property
+    def unread(self) -> int:
+        """The containers whose open connections could not be read."""
+        return sum({host: report.unread for (host, _), report in self._runs.items()}.values())
+
+    @property
     def interrupted(self) -> set[str]:
         """The hosts whose agent or switch has begun anew meanwhile, so that their counts have a gap."""
         runs = Counter(host for host, _ in self._runs)

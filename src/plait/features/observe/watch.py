@@ -56,6 +56,7 @@ class HostObservation:
     ) -> None:
         self.observation = observation
         self.counters = DropCounters()
+        self.unread = 0
         self.is_ready = False
         self.has_sent = False
         self.reported: Report | None = None
@@ -175,6 +176,7 @@ class HostObservation:
             ),
             missed=self.counters.missed,
             unsampled=self.counters.unsampled,
+            unread=self.unread,
             drops=tuple(self.counters.drops.items()),
             lookups=lookups,
         )
