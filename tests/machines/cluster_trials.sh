@@ -225,7 +225,9 @@ a_host_is_shut_out() {
     eventually h4 '! ip netns exec web-h4 ping -c 3 -W 1 10.0.0.3'
     eventually h2 "plait gossip members >members && ! grep -E '^h4 +alive' members"
     on h2 <<<'plait port delete web-h4; plait host delete h4'
-    on h4 <<<'ip netns del web-h4; plait cluster leave; apt-get purge plait </dev/null; [ ! -e /usr/lib/plait ]'
+    on h4 <<<'! systemctl start plait-renew'
+    on h4 <<<'ip netns del web-h4; plait cluster leave; ! systemctl --failed | grep plait'
+    on h4 <<<'apt-get purge plait </dev/null; [ ! -e /usr/lib/plait ]'
 }
 
 the_shop_answers() { # a client outside, at h1 and h2

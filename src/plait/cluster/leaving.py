@@ -72,7 +72,7 @@ class Leaver:
             etcd.switch_off(self.files)
 
     async def _stop_agent(self) -> None:
-        services.disable(services.AGENT, services.RENEWAL)
+        services.disable(services.AGENT, services.RENEWAL, services.RENEWAL_RUN)
 
     async def _delete_host(self) -> None:
         if self._was_last:
@@ -140,7 +140,7 @@ def forget_original(files: Files, state_dir: Path, *, leave_mesh: Callable[[], N
     """Return the step that removes a clone's identity. It contacts no manager, because the original stays."""
 
     def forget() -> None:
-        services.disable(services.AGENT, services.RENEWAL)
+        services.disable(services.AGENT, services.RENEWAL, services.RENEWAL_RUN)
         managing.step_down(files)
         leave_mesh()
         Copies(state_dir).set_aside()

@@ -46,10 +46,11 @@ def enable_anew(*units: str) -> None:
 
 
 def disable(*units: str) -> None:
-    """Stop and disable services."""
+    """Stop and disable services. Their failures are cleared, or systemd would stay `degraded`."""
     present = [unit for unit in units if _is_known(unit)]
     if present:
         _systemctl("disable", "--quiet", "--now", *present)
+        _clear_failures(*present)
 
 
 def stop(unit: str) -> None:
@@ -116,7 +117,7 @@ def start_switch() -> None:
     """Start the distribution's Open vSwitch, unless the operator has masked it to run another."""
     for unit in ("openvswitch-switch.service", "openvswitch.service"):
         if _is_known(unit) and not (_DROP_INS / unit).is_symlink():
-            subprocess.run(["systemctl", "reset-failed", "ovs-vswitchd"], capture_output=True, check=False)
+            _clear_failures("ovs-vswitchd")
             _systemctl("start", unit)
             return
 
@@ -198,6 +199,11 @@ def _systemctl(*arguments: str) -> None:
         unit = arguments[-1]
         reason = (done.stderr.strip().splitlines() or [""])[0]
         raise MachineError(f"{unit} does not {arguments[0]} ({reason}): see 'journalctl -u {unit}'")
+
+
+def _clear_failures(*units: str) -> None:
+    # The command fails for a unit that is not loaded, and such a unit has no failure.
+    subprocess.run(["systemctl", "reset-failed", *units], capture_output=True, check=False)
 
 
 def _is_known(unit: str) -> bool:
