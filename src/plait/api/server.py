@@ -33,6 +33,7 @@ log = structlog.get_logger("plait.api")
 
 HEADER_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 5
+_LAST_MESSAGES_S = 1
 LIFETIME_DAYS = 820
 """Apple's systems refuse a server's certificate that lasts longer than 825 days."""
 RENEWAL_S = 30 * certificates.DAY_S
@@ -111,6 +112,14 @@ class _Server(uvicorn.Server):
     def capture_signals(self) -> Iterator[None]:
         """Leave signals to the command, which stops all servers."""
         yield
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """Let handlers tell their clients the reason, because uvicorn closes WebSockets at once."""
+        for server in self.servers:
+            server.close()
+        if self.server_state.tasks:
+            await asyncio.wait(self.server_state.tasks, timeout=_LAST_MESSAGES_S)
+        await super().shutdown(sockets)
 
 
 class _Connection(H11Protocol):
