@@ -21,6 +21,7 @@ RENEWAL_RUN = "plait-renew.service"
 ETCD = "plait-etcd.service"
 DEBIANS_ETCD = "etcd.service"
 _DROP_INS = Path("/etc/systemd/system")
+_STOP_ATTEMPTS = 5
 _APT_LOCK_WAIT_S = 1200
 _APT_VARIABLES = {
     "DEBIAN_FRONTEND": "noninteractive",
@@ -49,13 +50,13 @@ def disable(*units: str) -> None:
     """Stop and disable services. Their failures are cleared, or systemd would stay `degraded`."""
     present = [unit for unit in units if _is_known(unit)]
     if present:
-        _systemctl("disable", "--quiet", "--now", *present)
+        _stop_by("disable", "--quiet", "--now", *present)
         _clear_failures(*present)
 
 
 def stop(unit: str) -> None:
     if _is_known(unit):
-        _systemctl("stop", unit)
+        _stop_by("stop", unit)
 
 
 def begin(unit: str) -> None:
@@ -199,6 +200,14 @@ def _systemctl(*arguments: str) -> None:
         unit = arguments[-1]
         reason = (done.stderr.strip().splitlines() or [""])[0]
         raise MachineError(f"{unit} does not {arguments[0]} ({reason}): see 'journalctl -u {unit}'")
+
+
+def _stop_by(*arguments: str) -> None:
+    """Repeat a stop that fails. systemd cancels it if the agent or a timer starts the unit meanwhile."""
+    for _ in range(_STOP_ATTEMPTS - 1):
+        with suppress(MachineError):
+            return _systemctl(*arguments)
+    return _systemctl(*arguments)
 
 
 def _clear_failures(*units: str) -> None:

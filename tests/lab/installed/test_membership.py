@@ -19,7 +19,7 @@ DROP_IN = "/etc/systemd/system/etcd.service.d/plait.conf"
 INIT = "plait cluster init --encryption off --no-docker --name h1"
 
 # Stands in for systemd: it runs etcd and the manager's service, and logs all calls. It kills a
-# command that starts the unit which /run/kills names.
+# command that starts the unit which /run/kills names, and cancels one stop of that in /run/cancels.
 SYSTEMCTL = r"""#!/bin/bash
 echo "$*" >>/run/systemctl.log
 runs() { kill -0 "$(cat /run/$1.pid)" 2>/dev/null; } 2>/dev/null
@@ -41,7 +41,9 @@ for unit in "${@:2}"; do
     start:*) start $unit ;;
     restart:*) stop $unit; start $unit ;;
     try-restart:*) ! runs $unit || { stop $unit; start $unit; } ;;
-    disable:* | stop:*) stop $unit ;;
+    disable:* | stop:*)
+        ! grep -qsx $unit /run/cancels || { rm /run/cancels; echo "Job for $unit canceled." >&2; exit 1; }
+        stop $unit ;;
     is-active:*) runs $unit || exit 3 ;;
     is-failed:*) [ -e /run/$unit.pid ] && ! runs $unit || exit 1 ;;
     esac

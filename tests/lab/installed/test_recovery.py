@@ -47,7 +47,8 @@ def test_a_member_recovers_the_cluster_and_the_former_manager_joins_it(boot: Boo
     h1.shell(f"plait network create late; systemctl stop {SERVICES}")
     h2.run("bash", "-c", "echo plait-etcd.service >/run/kills; plait cluster recover")
     assert "'plait cluster recover' has not finished" in warnings(h2)
-    invitation = h2.shell("plait cluster recover 2>/dev/null").strip()
+    h2.shell("echo plait-renew.service >/run/cancels")
+    invitation = h2.shell("plait cluster recover 2>/dev/null; [ ! -e /run/cancels ]").strip()
     assert (members(h2), warnings(h2)) == ({"h2": "192.0.2.2"}, "")
 
     h1.shell(f"systemctl start {SERVICES}")
