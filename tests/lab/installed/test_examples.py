@@ -109,9 +109,9 @@ store dump plait.dump
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
-    r"|^api --listen 192|^device (add|config)|^forward"
+    r"|^api --listen 192|^device (add|config)|^forward|^docker move"
 )
-"""Examples that need an agent, a cluster, a second store or an address. They run as far as their refusal."""
+"""Examples that need an agent, a cluster, Docker, a second store or an address. They run until refused."""
 ENDLESS = re.compile(
     r"^(agent|api|controller|observe|traffic|docker relay)( --|$)|^(events -f|forward|suggest --for)"
     r"|--(watch|follow|wait)"
@@ -133,12 +133,10 @@ Ends = list[tuple[int, str]]
 
 
 def shell_lines(text: str) -> Iterator[str]:
-    """Yield the lines of a page's blocks that call `plait`; of a transcript, only those behind the prompt."""
+    """Yield the lines of a page's shell blocks; of a transcript, only those behind the prompt."""
     for block in _BLOCK.findall(text):
         lines = block.replace("\\\n", " ").splitlines()
-        lines = [line[2:] for line in lines if line.startswith("$ ")] or lines
-        if any(map(_CALL.search, lines)):
-            yield from lines
+        yield from [line[2:] for line in lines if line.startswith("$ ")] or lines
 
 
 def arguments_in(lines: Iterable[str]) -> list[str]:
