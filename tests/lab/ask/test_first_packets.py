@@ -179,7 +179,9 @@ def test_a_flood_for_nobody_passes_a_meter_and_then_stays_in_the_switch(asked: A
 @pytest.mark.slow
 def test_a_machine_behind_a_bridge_and_subscribers_are_found_without_claims(asked: Asked) -> None:
     sender, bridge = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.web, "h2", security=False)
-    bridge.exec("ip", "link", "add", "behind", "link", "eth0", "up", "type", "macvlan")
+    mac = "06:00:00:00:00:77"
+    asked.lab.journal.plugged(vni=asked.web.vni, mac=mac, at=bridge.host.address)
+    bridge.exec("ip", "link", "add", "behind", "link", "eth0", "address", mac, "up", "type", "macvlan")
     bridge.exec("ip", "address", "add", "10.1.0.77/32", "dev", "behind")
     bridge.exec("ip", "route", "add", f"{sender.v4}/32", "dev", "behind")
     wait_reaches(bridge, sender.v4)
