@@ -168,12 +168,14 @@ def is_refused(source: str, sink: str, address: str, *, port: int, behind: tuple
 
 
 def wait_open(lab: Lab, end: Endpoint, address: str, number: int, behind: tuple[str, int]) -> None:
-    """The port leads there."""
+    """Wait until a port leads there. Single bytes also fit a link whose MTU a test has lowered at one end."""
 
     def opens() -> bool:
         try:
-            source = lab.outside.far
-            return stream(source, end.namespace, address, port=number, behind=behind).stop().whole
+            opened = TcpStream(
+                lab.outside.far, end.namespace, address, port=number, chunk_bytes=1, behind=behind
+            )
+            return opened.start().stop().whole
         except LabError:
             return False
 
