@@ -130,7 +130,8 @@ def test_an_address_is_closed_while_a_device_of_the_host_has_it(world: World) ->
     finally:
         host.run("ip", "address", "del", f"{address}/32", "dev", "lo")
     wait_until(lambda: address not in reported(), "the host withdraws the address")
-    assert passing(end, reopened(world, end, name))
+    # The agent's own view follows the store, as when the address was closed.
+    wait_until(lambda: bool(passing(end, resolve(end, name))), "the address is open again")
 
 
 @pytest.mark.slow
