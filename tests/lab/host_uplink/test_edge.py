@@ -38,7 +38,7 @@ CLOSED = [f"-m conntrack --ctstate NEW -d {each} -j DROP" for each in PRIVATE]
 """The core of ufw-docker's defaults."""
 PERIODIC = (
     r'"-details", "link", "show"]|"list-id"|"type", "veth"|"-4", "address", "show"|"ss"|-save"|"ruleset"'
-    r'|"wg"|"xfrm"|plait-mesh|"neigh", "show"|"ip", "-force"'
+    r'|"wg"|"xfrm"|plait-mesh|"neigh", "show"|^\["ip", "-force", "-batch", "-"]$'
 )
 """The commands that the self-checks and the mesh repeat by the clock, whatever containers do."""
 DUAL = "--ipv6", "--subnet=fd00:77::/64"

@@ -7,7 +7,7 @@ import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from socketserver import TCPServer
@@ -21,6 +21,7 @@ from plait.diagnose.status import overview
 from plait.features.https.records import ROUTE
 from plait.intent import audit
 from plait.lab.engine import start_engines
+from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Problem
@@ -108,7 +109,11 @@ class Stage:
         engine.docker("network", "prune", "--force")
 
     def check_nothing_is_left(self) -> None:
-        wait_until(lambda: self._objects() == self._empty, "no route, service, port or network is left")
+        with suppress(LabError):
+            wait_until(lambda: len(self._objects()) == len(self._empty), "nothing is left")
+        objects = self._objects()
+        left = "\n".join(f"{key}: {objects[key]!r}" for key in objects.keys() - self._empty.keys())
+        assert len(objects) == len(self._empty), left
         assert self.lab.frontend.run(lambda intent: audit(intent.store)) == []
         known = (*self.ca.records, *self.unknown_names)
         # Go's resolver tries the search domains of this machine, too.
@@ -118,9 +123,10 @@ class Stage:
         assert not unexpected, unexpected
         self.wait_until_well()
 
-    def _objects(self) -> list[int]:
+    def _objects(self) -> dict[str, bytes]:
         prefixes = [ROUTE.prefix, keys.SERVICES, keys.PORTS, keys.ROUTERS, keys.VNIS]
-        return [len(each.items) for each in self.lab.frontend.run(lambda it: it.store.snapshots(prefixes))]
+        snapshots = self.lab.frontend.run(lambda intent: intent.store.snapshots(prefixes))
+        return {key: item.value for snapshot in snapshots for key, item in snapshot.items.items()}
 
 
 class _Server(ThreadingHTTPServer):
