@@ -11,6 +11,7 @@ from plait.agent.options.config import Config
 from plait.frontends.docker.networks import MOST_PROPOSED, DockerNetworks
 from plait.frontends.docker.protocol import GENERIC, INTERNAL, NetworkRequest, Pool, PoolRequest
 from plait.intent import Intent, IntentError, InUse, PortSpec, Stale, audit
+from plait.intent.ports.deletion import delete_ports
 from plait.model.checks import Invalid
 from plait.model.entities import Network
 from plait.model.external import V6Egress
@@ -95,6 +96,23 @@ async def test_a_network_is_removed_although_a_step_first_loses_to_other_writers
     assert site.own.writer.problems
     await site.own.write()
     assert await cluster.prefixes() == {}
+
+
+@pytest.mark.parametrize(("is_auxiliary", "left"), [(True, []), (False, ["web"])])
+async def test_only_an_endpoint_that_comes_during_its_removal_keeps_a_network(cluster, is_auxiliary, left):
+    """Another host's proxy creates its port again until it learns that the site is gone."""
+    host = cluster.host("h1")
+    id = await cluster.create(host, network="web")
+    late = [PortSpec(network="web", is_auxiliary=is_auxiliary)]
+
+    async def delete_and_create(*arguments, **options):
+        await delete_ports(*arguments, **options)
+        if late:
+            await cluster.intent.ports.create(late.pop())
+
+    with patch("plait.frontends.engines.provisioning.delete_ports", delete_and_create):
+        await host.remove(id)
+    assert (late, list(await cluster.prefixes())) == ([], left)
 
 
 async def test_all_hosts_at_once_make_one_network_and_remove_it(cluster: Cluster) -> None:

@@ -29,7 +29,6 @@ from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.ports.deletion import delete_ports
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import Publication
@@ -238,25 +237,35 @@ async def subnet_for(
 
 
 async def give_up(intent: Intent, id: str) -> None:
-    """Remove a network with its services and its own router, unless it is still in use."""
-    docked, ports = await intent.store.snapshots([keys.docked.prefix(id), keys.port.prefix(id)])
-    if docked.items or not all(decode(Port, item.value).is_auxiliary for item in ports.items.values()):
-        return
-    with suppress(InUse, NotFound):
-        network = await intent.networks.get(id)
-        for service in await intent.services.list(network=network.id):
-            with suppress(NotFound):  # An auxiliary one is deleted by the agents, too.
-                await intent.services.delete(service.id, cascade=True)
-        await delete_ports(intent.store, decode_all(Port, ports.items), missing_is_fine=True)
-        subnets = [subnet.id for subnet in await intent.subnets.list(network.id)]
-        for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
-            router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")
-            await intent.interfaces.remove(router, subnet)
-        await remove_own_router(intent, network)
-        for subnet in subnets:
-            await intent.subnets.delete(subnet)
-        await intent.networks.delete(network.id)
-        await remove_unused(intent)
+    """Remove a network with its services and its own router, unless it is still in use.
+
+    A failed attempt is repeated, because nobody would remove the network later. Another host may have taken
+    a step first, or its proxy may have created its port again.
+    """
+    for _ in range(ATTEMPTS):
+        docked, stored = await intent.store.snapshots([keys.docked.prefix(id), keys.port.prefix(id)])
+        ports = decode_all(Port, stored.items)
+        if docked.items or not all(port.is_auxiliary for port in ports):
+            return
+        with suppress(InUse, NotFound):
+            await _remove_network(intent, await intent.networks.get(id), ports)
+            return
+
+
+async def _remove_network(intent: Intent, network: Network, ports: Sequence[Port]) -> None:
+    for service in await intent.services.list(network=network.id):
+        with suppress(NotFound):  # An auxiliary one is deleted by the agents, too.
+            await intent.services.delete(service.id, cascade=True)
+    await delete_ports(intent.store, ports, missing_is_fine=True)
+    subnets = [subnet.id for subnet in await intent.subnets.list(network.id)]
+    for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
+        router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")
+        await intent.interfaces.remove(router, subnet)
+    await remove_own_router(intent, network)
+    for subnet in subnets:
+        await intent.subnets.delete(subnet)
+    await intent.networks.delete(network.id)
+    await remove_unused(intent)
 
 
 async def route(intent: Intent, network: Network, options: NetworkOptions, *, is_new: bool) -> str | None:
