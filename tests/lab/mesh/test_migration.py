@@ -104,6 +104,7 @@ def test_a_gateway_host_stays_in_use_while_its_agent_is_stopped_and_its_client_m
         wait_for_report(lab, "(away)")
         wait_for_report(lab, "(away)", host="h2")
         wait_until(lambda: end.ping(FAR[4], count=1).lost == 0, "the way out is open")
+        qdiscs = mesh_qdiscs(lab)
         pings = Pinger(end.namespace, [FAR[4]], interval_s=0.02).start()
         lab.host("h1").kill_agent(signal.SIGTERM)
         lab.frontend.run(lambda intent: intent.hosts.delete("away"))
@@ -113,6 +114,11 @@ def test_a_gateway_host_stays_in_use_while_its_agent_is_stopped_and_its_client_m
         lab.wait_ready(*lab.hosts)
         assert pings.wait_answered(100)
         assert pings.stop(wait_s=5).lost_at_s == ()
+        assert mesh_qdiscs(lab) == qdiscs, "a new qdisc drops packets for 2 ms, which most pings miss"
+
+
+def mesh_qdiscs(lab: Lab) -> list[str]:
+    return [line for line in lab.host("h1").run("tc", "qdisc", "show").splitlines() if " dev mesh-" in line]
 
 
 def restart(lab: Lab, *hosts: str, encryption: str) -> None:

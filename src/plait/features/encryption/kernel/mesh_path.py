@@ -215,6 +215,10 @@ def join(path: MeshPath, mtu_bytes: int) -> bool:
     if is_new:
         inner = f"peer name {_INNER} address {path.mac} netns {path.namespace} mtu {mtu_bytes}"
         run("ip", "link", "add", *f"{path.link} mtu {mtu_bytes} type veth {inner}".split())
+        # The fast path needs this qdisc. A migrating host sends here before that begins, and a running device
+        # drops packets while it gets a qdisc. Source: Linux, `qdisc_graft`.
+        with suppress(NamespaceUnusable):
+            run("tc", "qdisc", "add", "dev", path.link, "clsact")
     inside(path.namespace, _write_settings)
     batch(
         f"link set {path.device} mtu {mtu_bytes} up",
