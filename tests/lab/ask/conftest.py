@@ -44,7 +44,7 @@ def lost(sender: Endpoint, address: str, *, count: int = 1) -> int:
 
 
 @pytest.fixture
-def asked(lab: Lab, underlay: None) -> Iterator[Asked]:
+def asked(lab: Lab) -> Iterator[Asked]:
     made = Asked(lab)
     yield made
     wait_until(lambda: not lab.differences(), "switches, agents and fresh compiles agree")

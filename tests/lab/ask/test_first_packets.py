@@ -177,6 +177,7 @@ def test_a_flood_for_nobody_passes_a_meter_and_then_stays_in_the_switch(asked: A
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("underlay")
 def test_a_machine_behind_a_bridge_and_subscribers_are_found_without_claims(asked: Asked) -> None:
     sender, bridge = asked.endpoint(asked.web, "h1"), asked.endpoint(asked.web, "h2", security=False)
     mac = "06:00:00:00:00:77"
