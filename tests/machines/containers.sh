@@ -9,7 +9,12 @@ newer_host=h4
 
 cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/$run-$1"; }
 
-init_of() { cat "$(cgroup_of "$1")/payload/init.scope/cgroup.procs"; }
+init_of() { # $1: host; its process 1, whose new children share its cgroup for a moment
+    local pid
+    while read -r pid; do
+        ! grep -qs '^NSpid:.*\s1$' "/proc/$pid/status" || echo "$pid"
+    done <"$(cgroup_of "$1")/payload/init.scope/cgroup.procs"
+}
 
 create() { # $1: host
     local release=bookworm address=("$(address_of "$1")" 192.0.2.1)
