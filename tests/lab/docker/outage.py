@@ -5,10 +5,14 @@ etcd returns only when the test creates a network, or itself uses the store. The
 
 import threading
 from contextlib import contextmanager, suppress
+from unittest.mock import Mock
 
 import pytest
 
 from plait.agent.api.calls import CallFailed
+from plait.agent.replica import scope
+from plait.agent.replica.records import ReplicaRecords
+from plait.agent.state_cache_journal import replay
 from plait.lab.engine import Engine
 from plait.lab.frontend import Frontend
 from plait.lab.host import LabHost, plait_command
@@ -30,11 +34,14 @@ class Outage:
     def __init__(self, lab):
         self.lab, self.is_on = lab, False
         self._lock = threading.Lock()
+        self._run = lab.frontend.run  # Bound now, because the patched method ends the outage.
 
     def begin(self):
         with self._lock:
             if not self.is_on:
                 self._wait_for_hosts()
+                hosts = [host for host in self.lab.hosts.values() if host.agent]
+                wait_until(lambda: all(map(self._has_read_all, hosts)), "the replicas are current")
                 self.lab.storage.stop()
                 self.is_on = True
 
@@ -45,6 +52,17 @@ class Outage:
                 wait_served(self.lab.settings.store_url)
                 self.is_on = False
                 self._wait_for_hosts()
+
+    def _has_read_all(self, host):
+        """Whether the replica on a host's disk equals the store, which it follows with a delay."""
+        saved, _ = replay((host.directory / "state/replica").read_bytes())
+        records = ReplicaRecords(host.name, Mock(load=lambda: saved))
+        prefixes = sorted(records.reachable(scope.of_host(host.name)))
+        snapshots = self._run(lambda intent: intent.store.snapshots(prefixes))
+        return all(
+            records.stored.get(prefix) == {key: item.value for key, item in snapshot.items.items()}
+            for prefix, snapshot in zip(prefixes, snapshots, strict=True)
+        )
 
     def _wait_for_hosts(self):
         def have_caught_up():
