@@ -199,7 +199,6 @@ a_dead_manager_is_replaced() {
     say "the manager h4 dies, and a fresh machine takes its name"
     remove h4
     rm -rf "${place:?}/h4"
-    within 10 "the wire forgets h4" quietly eval '! on_wire ip link show h4'
     create h4
     power_on h4
     await_boot h4

@@ -60,6 +60,8 @@ remove() { # $1: host
     for made in "$(cgroup_of "$1")" "/sys/fs/cgroup/systemd/$run-$1"; do
         [ ! -e "$made" ] || find "$made" -depth -type d -exec rmdir {} +
     done
+    # A socket that is closing towards a dead host keeps its namespace, and so this link, for minutes.
+    ! quietly on_wire ip link show "$1" || on_wire ip link del "$1"
     [ ! -e "/run/netns/$run-$1" ] || ip netns del "$run-$1"
 }
 

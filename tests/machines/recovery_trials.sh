@@ -37,7 +37,6 @@ take_snapshot() { # $1: a host, which is frozen meanwhile
 
 cut_power() { # $1: a host; its namespace goes, too, because it would answer pings and keep its devices
     remove "$1"
-    within 30 "the wire forgets $1" quietly eval "! on_wire ip link show $1"
     connect "$1"
 }
 
@@ -246,7 +245,6 @@ a_host_is_reinstalled() {
     say "h4 is reinstalled, and joins under its name"
     remove h4
     rm -rf "${place:?}/h4"
-    within 30 "the wire forgets h4" quietly eval '! on_wire ip link show h4'
     create h4
     boot h4
     on h4 <<<'apt-get install ./plait_*.deb >/dev/null 2>&1 </dev/null'
