@@ -7,7 +7,7 @@ import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from socketserver import TCPServer
@@ -21,12 +21,12 @@ from plait.diagnose.status import overview
 from plait.features.https.records import ROUTE
 from plait.intent import audit
 from plait.lab.engine import start_engines
-from plait.lab.errors import LabError
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Problem
 from plait.net.namespaces import inside
 from plait.store import keys
+from plait.store.api import Snapshot
 
 _numbers = count(1)
 _LOOP_PROBE = re.compile(r"[0-9a-f]{32}\.test")
@@ -46,7 +46,7 @@ class Stage:
             engines = pool.submit(start_engines, lab.hosts.values())
             list(pool.map(LabProxy.set_up, self.proxies.values()))
             self.engines = engines.result()
-        self._empty = self._objects()
+        self._empty = self._counts()
 
     def name(self, address: str | None = None) -> str:
         """Return a new host name, which the DNS resolves to one host only: h1, or that of `address`."""
@@ -109,11 +109,10 @@ class Stage:
         engine.docker("network", "prune", "--force")
 
     def check_nothing_is_left(self) -> None:
-        with suppress(LabError):
-            wait_until(lambda: len(self._objects()) == len(self._empty), "nothing is left")
-        objects = self._objects()
-        left = "\n".join(f"{key}: {objects[key]!r}" for key in objects.keys() - self._empty.keys())
-        assert len(objects) == len(self._empty), left
+        try:
+            wait_until(lambda: self._counts() == self._empty, "no route, service, port or network is left")
+        finally:
+            print(*self._objects(), sep="\n")
         assert self.lab.frontend.run(lambda intent: audit(intent.store)) == []
         known = (*self.ca.records, *self.unknown_names)
         # Go's resolver tries the search domains of this machine, too.
@@ -123,10 +122,12 @@ class Stage:
         assert not unexpected, unexpected
         self.wait_until_well()
 
-    def _objects(self) -> dict[str, bytes]:
+    def _counts(self) -> list[int]:
+        return [len(snapshot.items) for snapshot in self._objects()]
+
+    def _objects(self) -> list[Snapshot]:
         prefixes = [ROUTE.prefix, keys.SERVICES, keys.PORTS, keys.ROUTERS, keys.VNIS]
-        snapshots = self.lab.frontend.run(lambda intent: intent.store.snapshots(prefixes))
-        return {key: item.value for snapshot in snapshots for key, item in snapshot.items.items()}
+        return self.lab.frontend.run(lambda intent: intent.store.snapshots(prefixes))
 
 
 class _Server(ThreadingHTTPServer):
