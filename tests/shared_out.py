@@ -23,7 +23,7 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     """Show a failure at once, because the summary comes hours later."""
     if report.failed:
-        print(f"\nFAILED in {report.when}: {report.nodeid}\n{report.longreprtext[-3000:]}", flush=True)
+        print(f"\nFAILED in {report.when}: {report.nodeid}\n{report.longreprtext[-20_000:]}", flush=True)
 
 
 @cache

@@ -93,8 +93,7 @@ def pytest_runtest_makereport(
     if report.failed and isinstance(item, pytest.Function):
         labs = [lab for lab in item.funcargs.values() if isinstance(lab, Lab) and lab.directory.exists()]
         for host in (host for lab in labs for host in lab.hosts.values()):
-            lines = host.agent_log.read_text().splitlines()[-25:] if host.agent_log.exists() else []
-            report.sections.append((f"agent of {host.name}", "\n".join(lines)))
+            report.sections.append((f"agent of {host.name}", host.log_tail()))
             if folder := os.environ.get("PLAIT_TEST_LOGS"):
                 _keep_logs(host, Path(folder, re.sub(r"[^\w.-]+", "-", item.nodeid), host.name))
         for log in (log for lab in labs for log in sorted(lab.pool.directory.glob("*.log"))):

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.lab.conftest import lab_name
 from tests.support.traffic import crafted
 from tests.support.traffic.capture import Capture
 from tests.support.traffic.datagrams import UdpEcho, udp_ask
@@ -259,3 +260,12 @@ def test_an_etcd_lab_serves_its_hosts_and_the_outside_and_keeps_its_data_when_it
         lab.storage.stop()
         lab.storage.start()
         assert lab.frontend.run(lambda intent: intent.networks.list()) == [network]
+
+
+def test_an_error_that_ends_a_lab_keeps_the_end_of_the_agent_s_log() -> None:
+    lab = Lab.up(lab_name(), hosts=1)
+    lab.host("h1").agent_log.write_text("the store is gone\n")
+    with pytest.raises(LabError) as raised, lab:
+        lab.host("h2")
+    assert raised.value.__notes__ == ["The log of h1's agent ends with:\nthe store is gone"]
+    assert not lab.directory.exists()

@@ -181,8 +181,12 @@ class LabHost:
     @property
     def last_log_line(self) -> str:
         """The last line of the agent's log."""
+        return self.log_tail(1) or f"no output, see {self.agent_log}"
+
+    def log_tail(self, count: int = 25) -> str:
+        """Return the last `count` lines of the agent's log."""
         lines = self.agent_log.read_text(errors="replace").splitlines() if self.agent_log.exists() else []
-        return lines[-1] if lines else f"no output, see {self.agent_log}"
+        return "\n".join(lines[-count:])
 
     def ask(self, what: str, **arguments: Any) -> Any:
         """The agent's answer to a call of its socket, such as `audit`. Raises CallFailed."""

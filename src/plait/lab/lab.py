@@ -169,7 +169,13 @@ class Lab:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> None:
-        self.down()
+        """Take the lab down. That deletes the agents' logs, so an error gets their last lines as notes."""
+        try:
+            for host in self.hosts.values():
+                if isinstance(error, Exception) and (tail := host.log_tail()):
+                    error.add_note(f"The log of {host.name}'s agent ends with:\n{tail}")
+        finally:
+            self.down()
 
     def down(self) -> None:
         """End every process and remove every namespace and file of this lab."""
