@@ -26,11 +26,12 @@ from plait.model.entities import (
     Transport,
 )
 from plait.model.external import Publication, uplink_mtu_bytes
-from plait.model.flooding import FRAMES, with_reserved
+from plait.model.flooding import FRAMES, REQUESTS, with_reserved
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Service
 from plait.model.topology import Route
+from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.direct import usable_links
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.host_variants import HostVariants
@@ -215,8 +216,7 @@ class View:
         if before is not None:
             dirty.update(_lost(before, after))
         if before is not None and after is not None and before.ips != after.ips:
-            # An address that an endpoint generated itself had no other holder before.
-            known = {*before.ips, *after.learned}
+            known = {*before.ips, *_self_made(after)}
             dirty.update(Key("gained", f"{id}/{each}") for each in after.ips if each not in known)
         self._flip(self._indexes.move(id, before, after, of_endpoint, dirty), dirty)
         for watched in (self._next_hops, self._shared_targets):
@@ -554,6 +554,14 @@ def _next_hops(derived: object) -> set[str]:
     routes: tuple[Route, ...] = derived[0] if isinstance(derived, tuple) else ()
     hops = (hop for route in routes for hop in route.hops)
     return {f"{hop.interface.network}/{hop.address}" for hop in hops if hop.address is not None}
+
+
+def _self_made(endpoint: ResolvedEndpoint) -> Iterable[str]:
+    """Return the learned addresses that had no other holder before.
+
+    Where requests are flooded, a former holder may have answered them without ever entering this view.
+    """
+    return filter(is_link_local, endpoint.learned) if REQUESTS in endpoint.multicast else endpoint.learned
 
 
 def _lost(before: object, after: object) -> Iterator[Key]:

@@ -28,7 +28,7 @@ from plait.model.policy import Protocol
 from plait.model.routers import RouterInterface
 from plait.model.services import Service, ServicePort
 from plait.model.view.lens import Lens
-from plait.model.view.records import Attachment, Change, Claim
+from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
 from plait.wire.announcement import Announcement, decode_announcement
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.dhcp import DhcpMessageType, decode_message, encode_message
@@ -289,6 +289,23 @@ async def test_own_endpoints_hear_where_an_address_is_now(engine: Engine) -> Non
     assert decode_announcement(frame) == Announcement("02:00:00:00:00:01", VIP)
     assert actions == output(2)
     assert not switch.sent
+    task.cancel()
+    await asyncio.wait([task])
+
+
+async def test_an_address_learned_among_unknown_ones_is_announced_without_a_known_predecessor(
+    engine: Engine,
+) -> None:
+    switch = Switch()
+    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out).run())
+    opened = msgspec.structs.replace(port(2), security=False, has_unknown_addresses=True)
+    engine.change([Change(Port, "p2", opened)])
+    for learner, address in ((port(1), "fd00::71"), (opened, "fe80::72"), (opened, "fd00::72")):
+        learned = LearnedAddresses(learner.id, ((address, learner.mac),))
+        engine.change([Change(LearnedAddresses, learner.id, learned)])
+        await asyncio.sleep(0)
+    frame, actions = await switch.next()
+    assert (decode_announcement(frame), actions) == (Announcement(opened.mac, "fd00::72"), output(1))
     task.cancel()
     await asyncio.wait([task])
 
