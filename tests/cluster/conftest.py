@@ -138,7 +138,7 @@ class Cluster:
         stack.push_async_callback(self.store.close)
         etcd_port = int(self.server.endpoint.rpartition(":")[2])
         manager = Manager(self.files, self.store, self.admin, etcd_port=etcd_port)
-        serving = asyncio.create_task(manager.run(self.port))
+        serving = asyncio.create_task(manager.run(self.store, self.admin, self.port))
         stack.push_async_callback(_ended, serving)
         self._running.append(stack)
         while True:

@@ -3,12 +3,15 @@
 Rule 1: the store defines the members. etcd's users follow it, regardless of which process changed it.
 Rule 2: an unauthenticated client gets the CA certificates, and causes bounded work: one short request.
 Rule 3: the CA's key is read once for each request, and is sent only to managers.
+Rule 4: requests may use any manager's etcd, but reconciliation uses only this one's. After a recovery, the
+others may have another store, which must not follow this one's records.
 """
 
 import asyncio
 import ssl
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import assert_never
 
 import msgspec
@@ -70,11 +73,12 @@ class Manager:
         self._files = files
         self._store = store
         self._admin = admin
-        self._users = Users(store, admin, etcd_port=etcd_port, unit=service(files).removesuffix(".service"))
+        unit = service(files).removesuffix(".service")
+        self._users_of = partial(Users, etcd_port=etcd_port, unit=unit, turn=asyncio.Lock())
         self._connections = 0
 
-    async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
-        """Serve until cancelled. Raises OSError if the port is in use."""
+    async def run(self, own_store: Store, own_admin: EtcdAdmin, port: int = join_protocol.JOIN_PORT) -> None:
+        """Serve, and reconcile this manager's etcd, until cancelled. Raises OSError if the port is in use."""
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(self._files.authorities))
         load_key_pair(context, self._files.server.certificate, self._files.server.key)
         # A host that joins has no certificate yet.
@@ -85,9 +89,9 @@ class Manager:
         log.info("serves hosts that join", port=port)
         Notifier().ready()
         async with server, asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._users.run(), name="users")
-            tasks.create_task(Reports(self._store).run(), name="reports")
-            tasks.create_task(learners.remove_abandoned(self._store, self._admin), name="learners")
+            tasks.create_task(self._users_of(own_store, own_admin).run(), name="users")
+            tasks.create_task(Reports(own_store).run(), name="reports")
+            tasks.create_task(learners.remove_abandoned(own_store, own_admin), name="learners")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
@@ -149,7 +153,7 @@ class Manager:
         name = certificates.fingerprint(signer.certificate)
         permit = await admission.admit(self._store, asked, address, signed_by=name, now=time.time())
         # `Users.run` would also create the user, but the host uses the store immediately.
-        await self._users.update(asked.host)
+        await self._users_of(self._store, self._admin).update(asked.host)
         if asked.returns:
             await acceptance.accept(self._store, [asked.host])
         log.info("admitted a host", host=asked.host, at=address)

@@ -92,15 +92,26 @@ class RemovedHosts:
 
 
 class Users:
-    """The task that reconciles etcd's users. `etcd_port` is the client port of this manager's etcd."""
+    """The task that reconciles etcd's users. `etcd_port` is the client port of this manager's etcd.
 
-    def __init__(self, store: Store, admin: EtcdAdmin, *, etcd_port: int, unit: str = "plait-etcd") -> None:
+    Those of one process share a `turn`, so that they don't write the same difference twice.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        admin: EtcdAdmin,
+        *,
+        etcd_port: int,
+        unit: str = "plait-etcd",
+        turn: asyncio.Lock | None = None,
+    ) -> None:
         self._store = store
         self._admin = admin
         self._removed = RemovedHosts(store, etcd_port=etcd_port, unit=unit)
         self._addresses: dict[str, str] = {}
         self._has_begun = False
-        self._turn = asyncio.Lock()
+        self._turn = turn or asyncio.Lock()
 
     async def run(self) -> None:
         """Run until cancelled."""

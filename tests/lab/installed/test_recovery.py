@@ -13,6 +13,8 @@ from tests.lab.installed.test_membership import (
     warnings,
 )
 
+from plait.lab.waiting import wait_until
+
 boot = test_membership.boot
 
 CURRENT = "/var/lib/plait/standby/current.dump"
@@ -130,3 +132,22 @@ def test_a_host_that_is_promoted_before_it_learns_of_a_recovery_stays_a_manager(
     h1.shell(f"{KEEP_COPY} plait cluster recover --force")
     h2.shell(f"plait cluster promote {token}; plait cluster renew; plait network create web")
     assert h2.path("/etc/plait/pki/ca.key").exists()
+
+
+@pytest.mark.slow
+def test_the_service_of_a_returned_manager_leaves_the_recovered_etcd_alone(boot: Boot) -> None:
+    h1, h2 = boot(), boot()
+    join(h2, "h2", init(h1, "--address 192.0.2.1"))
+    h2.shell(KEEP_COPY)
+    h1.shell(f"plait cluster renew; systemctl stop {SERVICES}")
+    h2.shell("plait cluster recover")
+    assert "192.0.2.2:7954" in h1.path("/etc/plait/cluster.toml").read_text()
+
+    def connections() -> str:
+        return h1.shell("ss -Htn dst 192.0.2.2:7954")
+
+    log = h1.path("/run/plait-manager.service.log")
+    log.unlink()
+    h1.shell("systemctl start plait-manager.service")
+    wait_until(lambda: "trying again" in log.read_text() or connections(), "h1 tries", timeout_s=60)
+    assert connections() == ""

@@ -256,10 +256,15 @@ def serve() -> None:
     files = manager_files()
 
     async def work() -> None:
-        async with etcd.store(files) as store, etcd.administration(files) as admin:
+        async with (
+            etcd.store(files) as store,
+            etcd.administration(files) as admin,
+            etcd.store(files, etcd.endpoint(files)) as own_store,
+            etcd.administration(files, etcd.endpoint(files)) as own_admin,
+        ):
             peers = PeerPort(files)
             manager = Manager(files, store, admin, etcd_port=etcd.port(files), on_manager=peers.admit)
-            await until_one_ends(manager.run(), peers.run(), upkeep.run(files, store))
+            await until_one_ends(manager.run(own_store, own_admin), peers.run(), upkeep.run(files, own_store))
 
     run(work())
 
