@@ -16,6 +16,7 @@ next_commands() { # Print the line and the hosts of the first block after line $
 follow() {
     local line=0 marks mark host text expected
     local -A hosts_for=([h2]=${3:-h2} [h1]=${4:-h1})
+    [ -n "$(next_commands "$1" "$2" 0)" ] || fail "$1 has no commands under a heading like '$2'"
     while read -r line marks < <(next_commands "$1" "$2" "$line"); do
         for mark in $marks; do
             for host in ${hosts_for[$mark]:-$mark}; do
