@@ -125,12 +125,11 @@ async def test_a_restarted_owner_goes_on_where_it_was(cluster, listen) -> None:
     await listener.until_known(endpoint("p", "a", sequence=1))
     restarted = cluster.plane("a")
     await restarted.announce(endpoint("p", "a", sequence=1))
+    await restarted.announce(endpoint("end", "a"))
+    await listener.until_known(endpoint("p", "a", sequence=1), endpoint("end", "a"))
+    assert [type(event) for event in listener.received if not isinstance(event, InSync)] == [Announced] * 2
     await restarted.withdraw(endpoint("p", "a", sequence=1))
-    await listener.until_known()
-    assert [type(event) for event in listener.received if not isinstance(event, InSync)] == [
-        Announced,
-        Withdrawn,
-    ]
+    await listener.until_known(endpoint("end", "a"))
 
 
 async def test_a_followed_network_is_announced_and_one_no_longer_followed_only_reported_as_left(
