@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from itertools import combinations
 
 from tests.lab.conftest import lab_name
+from tests.lab.gossip.meeting import wait_until_hosts_meet
 
 from plait.doctor.examination import Report
 from plait.lab.host import plait_command
@@ -42,11 +43,6 @@ def assert_well(lab: Lab, on: str = "h1") -> Report:
     return report
 
 
-def _has_met_all(lab: Lab, host: str) -> bool:
-    members = lab.host(host).ask("gossip")["members"]
-    return lab.hosts.keys() <= {host, *(each["name"] for each in members if each["state"] != "dead")}
-
-
 @contextmanager
 def healthy(agents: dict[str, str] | None = None, **options) -> Iterator[Lab]:
     """Two hosts, unless `options` of the lab say otherwise, with an endpoint each in the network blue."""
@@ -58,5 +54,5 @@ def healthy(agents: dict[str, str] | None = None, **options) -> Iterator[Lab]:
         pairs = list(combinations(ends, 2))
         wait_until(lambda: all(a.reaches(b.address) for a, b in pairs), "endpoints meet", timeout_s=60)
         if "gossip" in (agents or {}).get("reach", ""):
-            wait_until(lambda: all(_has_met_all(lab, each) for each in lab.hosts), "hosts meet by gossip")
+            wait_until_hosts_meet(lab)
         yield lab

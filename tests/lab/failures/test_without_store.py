@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import misled
+from tests.lab.gossip.meeting import wait_until_hosts_meet
 from tests.support.flowwatch import FlowWatch
 
 from plait.lab import netns
@@ -42,6 +43,7 @@ def pair() -> Iterator[Lab]:
         lab.network("blue", "10.0.0.0/24")
         for name in lab.hosts:
             lab.endpoint(f"on-{name}", network="blue", host=name)
+        wait_until_hosts_meet(lab)
         yield lab
 
 
