@@ -162,9 +162,13 @@ def test_answers_name_their_gaps_and_keep_their_times_through_a_restart(pair: La
 @pytest.mark.slow
 def test_an_agent_that_starts_without_the_store_withdraws_a_host_that_died_meanwhile(pair: Lab) -> None:
     h2 = pair.host("h2")
+    all_know_all(pair)
+    backend = pair.find_endpoint("on-h1")
     for line in ("service create shop --network blue --port 80", "backend add shop on-h1"):
         on_h2(pair, line, 0)
-    all_know_all(pair)
+    wait_until(
+        lambda: f"nat(dst={backend.v4}" in h2.switch.ofctl("dump-flows", "br-int"), "h2 has the backend"
+    )
     with cut_off(pair, "h2"):
         h2.kill_agent()
         netns.ip_batch(["link set h1 down"], namespace=pair.settings.fabric)
