@@ -5,6 +5,7 @@ break its other connections.
 """
 
 import asyncio
+from collections.abc import Iterable, Set
 
 import msgspec
 import structlog
@@ -175,32 +176,33 @@ class RemovedBackends(Part):
         --the switch has removed the flows to them--> flush their connections
 
     An agent does not know the changes that it missed while it was stopped. So it flushes the connections to
-    all dead backends when it starts.
+    all dead backends when it starts. Later changes are noted at once, because a backend may come and go
+    during one flush.
     """
 
     def __init__(self, engine: Engine, conntrack: Conntrack) -> None:
         self._engine = engine
         self._conntrack = conntrack
         self._wake = asyncio.Event()
-        self._touched: set[str] = set()
         self._led_to: dict[str, frozenset[FlushConnections]] = {}
         self._served: dict[str, ServiceState] = {}
         self._gone: set[FlushConnections] = set()
+        self._flushing: set[FlushConnections] = set()
         engine.on_dirty(self._on_dirty)
 
     async def run(self) -> None:
         """Run for ever."""
         # Before the gate opens, a backend may look dead only because it is not read yet.
         await self._engine.gate.opened()
-        self._touched |= {service.id for service in self._engine.view.all(Service)}
-        for id in self._touched:
+        ids = [service.id for service in self._engine.view.all(Service)]
+        for id in ids:
             self._gone |= udp_connections(Lens(self._engine.view), id, living=False)
             self._note_backends(id)
+        self._note_dead_backends(ids)
         reconnect = Reconnect()
         while True:
             await self._engine.switch_idle()
             self._wake.clear()
-            self._note_dead_backends()
             if self._gone and self._engine.is_in_step:
                 try:
                     await self._flush_connections()
@@ -230,43 +232,46 @@ class RemovedBackends(Part):
                 touched.update(backend.service for backend in backends if isinstance(backend, Backend))
             elif kind == "host":
                 touched.update(service.id for service in self._engine.view.all(Service))
-        if touched:
-            self._touched |= touched
+        if touched and self._engine.gate.is_open:
+            self._note_dead_backends(touched)
             self._wake.set()
 
     def _note_backends(self, id: str) -> None:
-        """Note removed backends at once: one added and removed between two comparisons would be missed."""
+        """Note the connections to removed backends, and drop those to backends that were added again."""
         was, is_now = self._served.pop(id, None), served(Lens(self._engine.view), id)
         if is_now is not None:
             self._served[id] = is_now
         if was is not None:
             self._gone.update(ended(was, is_now, self._served.values()))
-        if self._gone and is_now is not None:
-            self._gone.difference_update(ended(is_now, was, ()))
+        if (self._gone or self._flushing) and is_now is not None:
+            self._keep(set(ended(is_now, was, ())))
 
-    def _note_dead_backends(self) -> None:
+    def _note_dead_backends(self, ids: Iterable[str]) -> None:
         """Note the connections to backends that have died, and drop those to backends that live again."""
         lens = Lens(self._engine.view)
-        for id in self._touched:
+        for id in ids:
             now = udp_connections(lens, id, living=True)
             self._gone |= self._led_to.pop(id, frozenset()) - now
-            self._gone -= now
+            self._keep(now)
             if now:
                 self._led_to[id] = now
-        self._touched.clear()
+
+    def _keep(self, connections: Set[FlushConnections]) -> None:
+        """Don't flush for a backend that has returned: that would cut its new connections."""
+        self._gone -= connections
+        self._flushing -= connections
 
     async def _flush_connections(self) -> None:
-        """Flush connections to gone backends. Skip those that have returned: it would cut new connections."""
-        gone = set(self._gone)
-
-        def still_gone() -> set[FlushConnections]:
-            self._note_dead_backends()
-            gone.intersection_update(self._gone)
-            return gone
-
+        # Begin a new set: a backend that returns and goes again meanwhile is flushed once more.
+        self._flushing, self._gone = self._gone, set()
         self._engine.faults.clear("removed backends")
-        for error in await self._conntrack.delete(still_gone):
-            log.warning("connections to a backend can't be forgotten", reason=error.text)
-            self._engine.faults.set("removed backends", fault_kinds.STALE_BACKEND(error=error.text))
-        self._gone -= gone
-        log.info("backends abandoned", connections=len(gone))
+        try:
+            for error in await self._conntrack.delete(lambda: self._flushing):
+                log.warning("connections to a backend can't be forgotten", reason=error.text)
+                self._engine.faults.set("removed backends", fault_kinds.STALE_BACKEND(error=error.text))
+            log.info("backends abandoned", connections=len(self._flushing))
+        except SwitchUnavailable:
+            self._gone |= self._flushing
+            raise
+        finally:
+            self._flushing = set()
