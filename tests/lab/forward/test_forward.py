@@ -84,6 +84,12 @@ def assert_reset(*ends: socket.socket) -> None:
             end.recv(1)
 
 
+def assert_refuses(forward: Forward) -> None:
+    """A new connection is reset, which may happen before `connect` has returned."""
+    with pytest.raises(ConnectionResetError), forward.connect() as client:
+        client.recv(1)
+
+
 def fill(sender: socket.socket, most_bytes: int) -> int:
     """Send zeros until the path takes no more; return their number."""
     sent_bytes = 0
@@ -147,7 +153,7 @@ def test_a_token_has_many_connections_up_to_its_limit(site: Site, db: Endpoint, 
             for number, client in enumerate(clients):
                 client.sendall(b"ECHO %03d\r\n" % number)
             assert [each.recv(99) for each in clients] == [b"$3\r\n%03d\r\n" % n for n in range(len(clients))]
-            assert_reset(stack.enter_context(forward.connect()))
+            assert_refuses(forward)
             forward.reported(f"has {MAX_CONNECTIONS_OF_TOKEN} connections open")
         ends = [line["connection"]["end"] for line in site.audited(name, MAX_CONNECTIONS_OF_TOKEN + 1)]
         assert ends == ["refused", *["closed"] * MAX_CONNECTIONS_OF_TOKEN]
@@ -161,7 +167,7 @@ def test_connections_end_when_their_token_is_deleted_or_expires(site: Site, db: 
             site.lab.frontend.run(lambda intent: tokens.delete(intent.store, name))
             assert_reset(*ends)
         forward.reported("the token is unknown")
-        assert_reset(forward.connect())
+        assert_refuses(forward)
     assert "the token is unknown" in site.audited(name, 1)[0]["connection"]["end"]
     name, token = site.token(expires_at=time.time() + 15)
     with site.forward(f"{db.name}:{PORT}", site.laptop(token)) as forward, connection(forward, db) as ends:
@@ -205,9 +211,9 @@ def test_new_connections_follow_a_target_that_moves_or_is_recreated(site: Site) 
         with connection(forward, end) as (client, _):
             lab.frontend.run(lambda intent: intent.ports.set("nomad", enabled=False))
             assert_reset(client)
-        assert_reset(forward.connect())
+        assert_refuses(forward)
         end.delete()
-        assert_reset(forward.connect())
+        assert_refuses(forward)
         forward.reported("there is no port or service 'nomad'")
         end = lab.endpoint("nomad", network="web", host="h2")
         with connection(forward, end) as ends:
@@ -234,7 +240,7 @@ def test_a_subnet_without_a_gateway_is_reached_from_its_resolver(site: Site) -> 
     subnet = lab.frontend.run(lambda intent: intent.subnets.create("plain", "10.8.0.0/24", gateway=None))
     end = lab.endpoint("unrouted", network="plain", host="h1")
     with site.forward(f"unrouted:{PORT}") as forward:
-        assert_reset(forward.connect())
+        assert_refuses(forward)
         forward.reported("'plait subnet set --resolver'")
         lab.frontend.run(lambda intent: intent.subnets.set(subnet.id, resolver="10.8.0.53"))
         with connection(forward, end) as (_, server):
