@@ -14,6 +14,7 @@ from tests.support.daemons.etcd import EtcdServer
 from plait.cluster import admission, certificates, etcd, join_protocol, joining, options, services
 from plait.cluster.admission_service import Manager
 from plait.cluster.bootstrap import admit_first
+from plait.cluster.etcd_members import EtcdMember, EtcdMembers
 from plait.cluster.files import Files
 from plait.cluster.tokens import Token
 from plait.lab.recipes import ServerTls
@@ -128,7 +129,7 @@ class Cluster:
         url = options.store_url(self.files, [self.server.endpoint])
         options.change(self.files, {"host": "m1", "store": url})
 
-    async def start(self) -> None:
+    async def start(self, *fallbacks: EtcdMember) -> None:
         """Start the manager's service with the files as they are."""
         stack = AsyncExitStack()
         own = self.files.administrator
@@ -137,8 +138,9 @@ class Cluster:
         self.store = self.store_of(self.files, as_administrator=True)
         stack.push_async_callback(self.store.close)
         etcd_port = int(self.server.endpoint.rpartition(":")[2])
-        manager = Manager(self.files, self.store, self.admin, etcd_port=etcd_port)
-        serving = asyncio.create_task(manager.run(self.store, self.admin, self.port))
+        members = EtcdMembers(EtcdMember(self.store, self.admin), fallbacks)
+        manager = Manager(self.files, members, etcd_port=etcd_port)
+        serving = asyncio.create_task(manager.run(self.port))
         stack.push_async_callback(_ended, serving)
         self._running.append(stack)
         while True:

@@ -3,8 +3,8 @@
 Rule 1: the store defines the members. etcd's users follow it, regardless of which process changed it.
 Rule 2: an unauthenticated client gets the CA certificates, and causes bounded work: one short request.
 Rule 3: the CA's key is read once for each request, and is sent only to managers.
-Rule 4: requests may use any manager's etcd, but reconciliation uses only this one's. After a recovery, the
-others may have another store, which must not follow this one's records.
+Rule 4: a request uses one member of etcd from start to end, and reconciliation uses only this manager's.
+After a recovery, the others may have another store, which must not follow this one's records.
 """
 
 import asyncio
@@ -20,6 +20,7 @@ import structlog
 from plait.cluster import admission, certificates, join_protocol, learners
 from plait.cluster.certificates import Identity
 from plait.cluster.etcd import by_voter, service
+from plait.cluster.etcd_members import EtcdMember, EtcdMembers
 from plait.cluster.files import Files
 from plait.cluster.join_protocol import (
     Admitted,
@@ -43,19 +44,18 @@ from plait.model.checks import Invalid
 from plait.model.domains import is_public
 from plait.model.mesh import endpoint
 from plait.net.notify import Notifier
-from plait.store.api import Store, StoreError
-from plait.store.etcd.admin import EtcdAdmin
+from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.manager")
 
 MAX_CONNECTIONS = 256
 
-_Question = AskAuthorities | AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete
+_StoreQuestion = AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete
 _Answer = Authorities | Admitted | Authority | Deleted | Refused
 
 
 class Manager:
-    """The server for join and renewal requests. `store` and `admin` act as etcd's administrator.
+    """The server for join and renewal requests.
 
     `on_manager` gets the source address of each request that has a manager's certificate.
     """
@@ -63,21 +63,19 @@ class Manager:
     def __init__(
         self,
         files: Files,
-        store: Store,
-        admin: EtcdAdmin,
+        members: EtcdMembers,
         *,
         etcd_port: int,
         on_manager: Callable[[str], None] = lambda address: None,
     ) -> None:
         self._on_manager = on_manager
         self._files = files
-        self._store = store
-        self._admin = admin
+        self._members = members
         unit = service(files).removesuffix(".service")
         self._users_of = partial(Users, etcd_port=etcd_port, unit=unit, turn=asyncio.Lock())
         self._connections = 0
 
-    async def run(self, own_store: Store, own_admin: EtcdAdmin, port: int = join_protocol.JOIN_PORT) -> None:
+    async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
         """Serve, and reconcile this manager's etcd, until cancelled. Raises OSError if the port is in use."""
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(self._files.authorities))
         load_key_pair(context, self._files.server.certificate, self._files.server.key)
@@ -88,10 +86,11 @@ class Manager:
         )
         log.info("serves hosts that join", port=port)
         Notifier().ready()
+        own = self._members.own
         async with server, asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._users_of(own_store, own_admin).run(), name="users")
-            tasks.create_task(Reports(own_store).run(), name="reports")
-            tasks.create_task(learners.remove_abandoned(own_store, own_admin), name="learners")
+            tasks.create_task(self._users_of(own.store, own.admin).run(), name="users")
+            tasks.create_task(Reports(own.store).run(), name="reports")
+            tasks.create_task(learners.remove_abandoned(own.store, own.admin), name="learners")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
@@ -113,31 +112,10 @@ class Manager:
         if _client_name(writer).startswith(certificates.MANAGER):
             self._on_manager(address)
         try:
-            question = msgspec.json.decode(line, type=_Question)
-            match question:
-                case AskAuthorities():
-                    return Authorities(
-                        self._files.authorities.read_text(), time.time(), self._files.recovery()
-                    )
-                case AskToJoin():
-                    return await self._join(question, address)
-                case AskToRenew():
-                    return await self._renew(writer, question, address)
-                case AskToRevive(host=host, request=request):
-                    await admission.check_key(self._store, question)
-                    log.info("replaced a certificate that is not valid now", host=host, at=address)
-                    return await self._admission_response(host, request, signer=self._files.signer())
-                case AskForAuthority(secret=secret):
-                    host = _authenticated_host(writer)
-                    await admission.promote(self._store, host, secret, time.time())
-                    log.info("gave the authority to a manager", host=host, at=address)
-                    return Authority(self._files.authority.key.read_text())
-                case AskToDelete(host=host):
-                    await admission.delete(self._store, host, asked_by=_authenticated_host(writer))
-                    log.info("deleted a host for a member", host=host, member=_authenticated_host(writer))
-                    return Deleted(host)
-                case never:
-                    assert_never(never)
+            question = msgspec.json.decode(line, type=AskAuthorities | _StoreQuestion)
+            if isinstance(question, AskAuthorities):
+                return Authorities(self._files.authorities.read_text(), time.time(), self._files.recovery())
+            return await self._answer_from(await self._members.choose(), question, writer, address)
         except (msgspec.DecodeError, UnicodeDecodeError):
             return Refused(
                 "the manager can't parse the request: does this host run another version of Plait?"
@@ -148,37 +126,63 @@ class Manager:
         except StoreError as error:
             return Refused(f"the manager's store does not answer: {error}")
 
-    async def _join(self, asked: AskToJoin, address: str) -> Admitted:
+    async def _answer_from(
+        self, member: EtcdMember, question: _StoreQuestion, writer: asyncio.StreamWriter, address: str
+    ) -> _Answer:
+        match question:
+            case AskToJoin():
+                return await self._join(member, question, address)
+            case AskToRenew():
+                return await self._renew(member, writer, question, address)
+            case AskToRevive(host=host, request=request):
+                await admission.check_key(member.store, question)
+                log.info("replaced a certificate that is not valid now", host=host, at=address)
+                return await self._admission_response(member, host, request, signer=self._files.signer())
+            case AskForAuthority(secret=secret):
+                host = _authenticated_host(writer)
+                await admission.promote(member.store, host, secret, time.time())
+                log.info("gave the authority to a manager", host=host, at=address)
+                return Authority(self._files.authority.key.read_text())
+            case AskToDelete(host=host):
+                await admission.delete(member.store, host, asked_by=_authenticated_host(writer))
+                log.info("deleted a host for a member", host=host, member=_authenticated_host(writer))
+                return Deleted(host)
+            case never:
+                assert_never(never)
+
+    async def _join(self, member: EtcdMember, asked: AskToJoin, address: str) -> Admitted:
         signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
-        permit = await admission.admit(self._store, asked, address, signed_by=name, now=time.time())
+        permit = await admission.admit(member.store, asked, address, signed_by=name, now=time.time())
         # `Users.run` would also create the user, but the host uses the store immediately.
-        await self._users_of(self._store, self._admin).update(asked.host)
+        await self._users_of(member.store, member.admin).update(asked.host)
         if asked.returns:
-            await acceptance.accept(self._store, [asked.host])
+            await acceptance.accept(member.store, [asked.host])
         log.info("admitted a host", host=asked.host, at=address)
         return await self._admission_response(
-            asked.host, asked.request, signer=signer, may_manage=permit.for_managers
+            member, asked.host, asked.request, signer=signer, may_manage=permit.for_managers
         )
 
-    async def _renew(self, writer: asyncio.StreamWriter, asked: AskToRenew, address: str) -> Admitted:
+    async def _renew(
+        self, member: EtcdMember, writer: asyncio.StreamWriter, asked: AskToRenew, address: str
+    ) -> Admitted:
         host = _authenticated_host(writer)
         key = certificates.key_in(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
         signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
         await admission.returned(
-            self._store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
+            member.store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
         )
-        return await self._admission_response(host, asked.request, signer=signer)
+        return await self._admission_response(member, host, asked.request, signer=signer)
 
     async def _admission_response(
-        self, host: str, request: str, *, signer: Identity, may_manage: bool = False
+        self, member: EtcdMember, host: str, request: str, *, signer: Identity, may_manage: bool = False
     ) -> Admitted:
-        settings = await admission.settings(self._store)
+        settings = await admission.settings(member.store)
         signed = b""
         if request:
             signed = certificates.sign(signer, request.encode(), certificates.HOST + host, now=time.time())
-        voters = await by_voter(self._admin)
+        voters = await by_voter(member.admin)
         return Admitted(
             certificate=signed.decode(),
             authorities="".join(settings.authorities),

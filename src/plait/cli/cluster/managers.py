@@ -248,6 +248,7 @@ def serve() -> None:
     from plait.agent import log
     from plait.cluster import etcd, upkeep
     from plait.cluster.admission_service import Manager
+    from plait.cluster.etcd_members import open_members
     from plait.cluster.peer_port import PeerPort
     from plait.tasks import until_one_ends
 
@@ -256,15 +257,10 @@ def serve() -> None:
     files = manager_files()
 
     async def work() -> None:
-        async with (
-            etcd.store(files) as store,
-            etcd.administration(files) as admin,
-            etcd.store(files, etcd.endpoint(files)) as own_store,
-            etcd.administration(files, etcd.endpoint(files)) as own_admin,
-        ):
+        async with open_members(files) as members:
             peers = PeerPort(files)
-            manager = Manager(files, store, admin, etcd_port=etcd.port(files), on_manager=peers.admit)
-            await until_one_ends(manager.run(own_store, own_admin), peers.run(), upkeep.run(files, own_store))
+            manager = Manager(files, members, etcd_port=etcd.port(files), on_manager=peers.admit)
+            await until_one_ends(manager.run(), peers.run(), upkeep.run(files, members.own.store))
 
     run(work())
 
