@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from tests.net.test_vswitch_plan import Rows, inserted
 
-from plait.net.vswitch.peers import PEER_NUMBERS, peer_ofports, peers_up, plan_peers
+from plait.net.vswitch.peers import PEER_NUMBERS, peer_ofports, peers_met, peers_up, plan_peers
 from plait.net.vswitch.report import Report
 from plait.net.vswitch.types import PeerPort
 
@@ -58,6 +58,17 @@ def test_another_interval_and_a_way_out_that_is_lost_are_put_right(rows: Rows) -
         (corrected,) = plan_peers(rows.index, "br-int", [wrong])
         assert corrected["op"] == "update"
         assert "ofport_request" not in corrected["row"]
+
+
+@pytest.mark.parametrize(
+    ("state", "flaps", "has_met"),
+    [("down", "0", False), ("init", "0", False), ("up", "0", True), ("down", "2", True)],
+)
+def test_a_session_that_starts_differs_from_one_that_failed(rows: Rows, state, flaps, has_met) -> None:
+    status = {"forwarding": "false", "state": state, "flap_count": flaps}
+    for row in inserted(plan_peers(rows.index, "br-int", [PEER, OTHER]), "Interface"):
+        rows.port("br-int", **plain(row), ofport=row["ofport_request"], bfd_status=status)
+    assert ("h3" in peers_met(rows.index, "br-int")) == has_met
 
 
 def test_living_peers_are_reported_once(rows: Rows) -> None:

@@ -109,9 +109,10 @@ def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
     states, here = lens.peer_states(), lens.here_is()
     if lens.uplink(external) is None:
         return False
-    return (
-        first_living(_preferred(lens, gateway), up=states.up, here=here, leads_out=states.leads_out) == here
-    )
+    # A standby whose sessions are still starting must not draw the active host's traffic to itself.
+    presumed = [host for host in gateway.hosts if lens.host(host) is not None and not states.is_down(host)]
+    up = {*states.up, *presumed}
+    return first_living(_preferred(lens, gateway), up=up, here=here, leads_out=states.leads_out) == here
 
 
 def _preferred(lens: Lens, gateway: RouterGateway) -> list[str]:

@@ -4,7 +4,9 @@ far -- the lab's gateway -- router outer -- near (10.61.0.0/24) -- router inner 
                                               `-- node, with 10.63.0.5 behind it
 """
 
+import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -31,6 +33,7 @@ FIRST, SECOND, WITHOUT_UPLINK = "h1", "h2", "h3"
 NEAR, DEEP, PODS = ({4: f"10.{n}.0.0/24", 6: f"2001:db8:{n}::/64"} for n in (61, 62, 63))
 ALL = {4: "10.60.0.0/14", 6: "2001:db8:60::/46"}
 MTU_BYTES = 1400
+ETH_P_ALL = 3
 
 
 def at(prefixes: dict[int, str], version: int, last: int) -> str:
@@ -56,6 +59,11 @@ class Scene(NamedTuple):
         for host in self.lab.hosts:
             obeyed(self.lab, host)
         return made.gateway
+
+    def wait_sessions(self) -> None:
+        """Wait for all BFD sessions. Egress works as soon as one is up, which may be the standby's."""
+        hosts = self.lab.hosts.values()
+        wait_until(lambda: all(len(host.ask("peers")["up"]) == 2 for host in hosts), "the hosts have met")
 
     def senders(self, version: int) -> list[tuple[Endpoint, str]]:
         return [
@@ -149,12 +157,41 @@ def test_a_second_router_and_a_machines_prefix_leave_with_the_routers_address(sc
 
 def test_no_packet_is_lost_when_the_other_gateway_host_goes_and_comes(scene: Scene) -> None:
     scene.set_gateway(FIRST, SECOND, v6=V6Egress.NAT66)
+    scene.wait_sessions()
     scene.wait_egress()
     pingers = [Pinger(scene.deep.namespace, [far], interval_s=0.02).start() for far in FAR.values()]
     for hosts in ((FIRST,), (FIRST, SECOND)) * 2:
         scene.set_gateway(*hosts, v6=V6Egress.NAT66)
         assert all(each.wait_answered(10) for each in pingers)
     assert [each.stop().lost for each in pingers] == [0, 0]
+
+
+def sent_macs(capture: socket.socket) -> Iterator[str]:
+    with suppress(BlockingIOError):
+        while True:
+            frame, (_, _, kind, *_) = capture.recvfrom(14, socket.MSG_DONTWAIT)
+            if kind == socket.PACKET_OUTGOING:
+                yield frame[6:12].hex(":")
+
+
+@pytest.mark.parametrize("is_new", [True, False], ids=["new", "restarted"])
+def test_a_standby_that_starts_leaves_the_routers_mac_at_the_active_host(scene: Scene, is_new: bool) -> None:
+    standby = scene.lab.host(SECOND)
+    gateway = scene.set_gateway(FIRST, SECOND, v6=V6Egress.NAT66)
+    scene.wait_sessions()
+    with netns.inside(standby.namespace, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW)) as capture:
+        capture.bind((OUTSIDE_LINK, ETH_P_ALL))
+        if is_new:
+            scene.set_gateway(FIRST, v6=V6Egress.NAT66)
+            wait_until(lambda: not standby.ask("peers")["up"], "the sessions are gone")
+            scene.set_gateway(FIRST, SECOND, v6=V6Egress.NAT66)
+        else:
+            standby.kill_agent()
+            standby.restart_vswitchd()
+            standby.start_agent(lease_ttl_s=60)
+            scene.lab.wait_ready(SECOND)
+        scene.wait_sessions()
+        assert gateway.mac not in set(sent_macs(capture))
 
 
 def test_untranslated_packets_pass_both_ways_as_security_groups_allow(

@@ -250,7 +250,7 @@ class SwitchDatabase(Part):
         async for change in vswitch.changes():
             await self._report_ports(change)
             if (change.peer_ofports, change.peers_up, change.leads_out) != (None, None, None):
-                self._engine.change(self._peer_changes(vswitch))
+                self._engine.change(self._peers.update(vswitch))
             if change.is_bridge_lost:
                 log.warning("bridge is gone, making it again", bridge=self._config.bridge)
                 return
@@ -268,15 +268,12 @@ class SwitchDatabase(Part):
         if self._config.uplinks:
             self._report_uplinks(vswitch.uplink_problems())
         changes.append(self._host_services(vswitch.services_ofport()))
-        changes += self._peer_changes(vswitch)
+        changes += self._peers.update(vswitch)
         self._engine.change(changes)
 
     def _use_ports(self, devices: Mapping[str, str | None]) -> None:
         for part in self._parts.of(DevicePart):
             part.use_ports(devices)
-
-    def _peer_changes(self, vswitch: Vswitch) -> list[Change]:
-        return self._peers.update(*vswitch.watched())
 
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:

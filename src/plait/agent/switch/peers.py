@@ -4,13 +4,14 @@ gateway.
 the view --> which hosts (`model/view/router_peers.py`) --> a BFD session with each --ovsdb--> which of them
 live --> PeerPorts, PeerStates
 
-No state is kept: a host is used while its session is up. A switch without its flows has none
-(`apps/transport.py`).
+A host is used while its session is up. A switch without its flows has none (`apps/transport.py`).
+A host is down when its session has failed, or has not started in time, and stays so until it is up.
 """
 
-from collections.abc import Collection, Mapping
+from time import monotonic
 
 import structlog
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart
@@ -20,8 +21,14 @@ from plait.model.view.records import Change, PeerPorts, PeerStates
 from plait.model.view.router_peers import gateway_hosts, peers
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import PeerPort
+from plait.tasks import wait_until
 
 log = structlog.get_logger("plait.peers")
+
+STARTS_WITHIN_INTERVALS = 5
+"""The handshake of a session takes three packets."""
+SLOW_INTERVAL_S = 1.0
+"""The shortest interval of a session that is not up (RFC 5880, section 6.8.3)."""
 
 
 class Peers(DevicePart):
@@ -31,13 +38,16 @@ class Peers(DevicePart):
         self._engine = engine
         self._interval_ms = interval_ms
         self._states = PeerStates()
+        self._deadlines: dict[str, float] = {}
+        """By host, the time by which a session that is starting must be up."""
         self._wake = engine.wakes_on("router", "served", "host", "endpoints", "ports of network")
 
-    def update(
-        self, ofports: Mapping[str, tuple[int, int]], up: Collection[str], leads_out: bool
-    ) -> list[Change]:
+    def update(self, vswitch: Vswitch) -> list[Change]:
         """Return the changes of the view that follow from the switch's tunnel ports and uplinks."""
-        before, self._states = self._states, PeerStates(tuple(sorted(up)), leads_out)
+        ofports, up, leads_out = vswitch.watched()
+        before = self._states
+        down = vswitch.peers_met().union(before.down or ()) - up
+        self._states = PeerStates(tuple(sorted(up)), leads_out, tuple(sorted(down)))
         for host in sorted({*before.up} ^ {*up}):
             log.info("host lives" if host in up else "host does not answer any more", host=host)
         self._wake.set()  # Recreate a port that another program removed.
@@ -49,13 +59,26 @@ class Peers(DevicePart):
         await self._engine.gate.opened()
         self._wake.set()
         while True:
-            await self._wake.wait()
+            await wait_until(self._wake, min(self._deadlines.values(), default=None))
             self._wake.clear()
-            await vswitch.watch(self._wanted_peers())
+            hosts = peers(self._engine.view)
+            living = {host for host in hosts if self._engine.view.get(LiveHost, host) is not None}
+            self._note_down(hosts, living)
+            await vswitch.watch(self._wanted_peers(living))
 
-    def _wanted_peers(self) -> list[PeerPort]:
+    def _note_down(self, hosts: frozenset[str], living: set[str]) -> None:
+        """Count those of `hosts` as down that are not up, unless their session may still start."""
+        now, silent = monotonic(), hosts.difference(self._states.up)
+        latest = now + STARTS_WITHIN_INTERVALS * max(SLOW_INTERVAL_S, self._interval_ms / 1000)
+        starting = (silent & living).difference(self._states.down or ())
+        self._deadlines = {host: at for host in starting if (at := self._deadlines.get(host, latest)) > now}
+        down = tuple(sorted(silent.difference(self._deadlines)))
+        if down != self._states.down:
+            self._states = replace(self._states, down=down)
+            self._engine.change([Change(PeerStates, "", self._states)])
+
+    def _wanted_peers(self, living: set[str]) -> list[PeerPort]:
         view = self._engine.view
-        living = [name for name in sorted(peers(view)) if view.get(LiveHost, name) is not None]
         is_gateway = any(view.host in gateway_hosts(router) for router in view.all(Router))
         leads_out = self._states.leads_out or not is_gateway
-        return [PeerPort(name, self._interval_ms, leads_out) for name in living]
+        return [PeerPort(name, self._interval_ms, leads_out) for name in sorted(living)]

@@ -249,6 +249,12 @@ class PeerStates(msgspec.Struct, frozen=True):
 
     up: tuple[str, ...] = ()
     leads_out: bool = True
+    down: tuple[str, ...] | None = None
+    """The hosts that count as dead, sorted. None: all that are not up."""
+
+    def is_down(self, host: str) -> bool:
+        """Whether a host counts as dead. One whose session is still starting is neither up nor down."""
+        return host not in self.up if self.down is None else host in self.down
 
 
 class HostServices(msgspec.Struct, frozen=True, gc=False):

@@ -21,7 +21,7 @@ from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
-from plait.net.vswitch.peers import peer_ofports, peers_up, plan_peers
+from plait.net.vswitch.peers import peer_ofports, peers_met, peers_up, plan_peers
 from plait.net.vswitch.plan import PlugPlan, correction, plan_bridge, plan_plug, plan_records, plan_unplug
 from plait.net.vswitch.report import Report
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
@@ -184,6 +184,10 @@ class Vswitch:
         uplinks have a carrier."""
         bridge = self._report.bridge
         return peer_ofports(self._index, bridge), peers_up(self._index, bridge), self._report.leads_out
+
+    def peers_met(self) -> frozenset[str]:
+        """Return the monitored hosts that have answered in their present session."""
+        return peers_met(self._index, self._report.bridge)
 
     def can_read_by(self, io: PortIo) -> bool:
         """Whether this Open vSwitch was built with what `io` needs."""

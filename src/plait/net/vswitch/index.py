@@ -250,6 +250,7 @@ class SwitchIndex:
             subport=None if (subport := external_ids.get(SUBPORT)) is None else str(subport),
             bfd=_texts(row.get("bfd")),
             is_forwarding=_texts(row.get("bfd_status")).get("forwarding") == "true",
+            has_met_peer=_has_met_peer(_texts(row.get("bfd_status"))),
             is_owned=is_owned(row),
             options=_texts(row.get("options")),
             error=None if (error := optional(row.get("error"))) is None else str(error),
@@ -286,6 +287,11 @@ def _foreign_iface_id(row: Row | None) -> str | None:
 def _recorded_ifindex(port: Row | None) -> int | None:
     text = str(as_map((port or {}).get("external_ids")).get(RECORDED_IFINDEX, ""))
     return int(text) if text.isdecimal() else None
+
+
+def _has_met_peer(bfd_status: dict[str, str]) -> bool:
+    """`flap_count` counts the changes of `forwarding`, which stays false for a peer with `cpath_down`."""
+    return bfd_status.get("state") == "up" or bfd_status.get("flap_count", "0") != "0"
 
 
 def _texts(value: Value | None) -> dict[str, str]:

@@ -63,6 +63,11 @@ def peers_up(index: SwitchIndex, bridge: str) -> frozenset[str]:
     return frozenset(each.peer for each in _sessions(index, bridge) if each.peer and each.is_forwarding)
 
 
+def peers_met(index: SwitchIndex, bridge: str) -> frozenset[str]:
+    """Return the hosts that have answered in their present session."""
+    return frozenset(each.peer for each in _sessions(index, bridge) if each.peer and each.has_met_peer)
+
+
 def _sessions(index: SwitchIndex, bridge: str) -> Iterator[Interface]:
     return (each for each in index.owned(index.peers, bridge) if each.bfd and each.is_attached)
 

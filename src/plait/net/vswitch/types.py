@@ -255,6 +255,8 @@ class Interface:
     bfd: dict[str, str] = field(default_factory=dict)
     is_forwarding: bool = False
     """Whether its BFD session is up."""
+    has_met_peer: bool = False
+    """Whether the other end has answered since ovs-vswitchd began this session."""
     is_owned: bool = False
     options: dict[str, str] = field(default_factory=dict)
     error: str | None = None
