@@ -102,9 +102,11 @@ def settled(lab: Lab, host: str) -> bool:
 def obeyed(lab: Lab, host: str) -> None:
     """Wait until packets obey the flows that the switch has.
 
-    Its revalidators go through cached flows after it has confirmed a change.
+    Its revalidators go through cached flows after it has confirmed a change. Each wait ends with their
+    current round, and the first round may have begun before the change.
     """
-    lab.host(host).switch.appctl("revalidator/wait")
+    for _ in range(2):
+        lab.host(host).switch.appctl("revalidator/wait")
 
 
 def _has(lab: Lab, host: str, rule: Rule) -> bool:
