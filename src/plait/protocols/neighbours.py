@@ -9,13 +9,14 @@
 Rule 1: time enters as `now` (monotonic seconds), what has to be done leaves as values (`take_output`).
 Rule 2: an unsolicited announcement adds no neighbour; it may change the MAC of a known one.
 Rule 3: everything is bounded: neighbours, and packets that wait, in number and bytes. The oldest one goes.
+Rule 4: a pinned neighbour is resolved and confirmed without any packet for it.
 
 Source: RFC 4861, 7.2 and 7.3 (for ARP alike), without its DELAY: confirmation by upper layers is not seen
 here, so neighbours in use are asked.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
@@ -109,6 +110,8 @@ class Neighbours:
     def __init__(self, uniform: Callable[[float, float], float]) -> None:
         self._uniform = uniform
         self._known: dict[Where, _Neighbour] = {}
+        self._pinned: dict[Where, float] = {}
+        """The earliest time at which each is resolved, if it is unknown then."""
         self._held_bytes = 0
         self._output: list[Output] = []
 
@@ -125,16 +128,18 @@ class Neighbours:
         deadline = now + self._uniform(0, REACHABLE_S)
         self._known[where] = _Neighbour(_State.REACHABLE, deadline, now, mac=mac)
 
+    def pin(self, pinned: Iterable[Where], now: float) -> None:
+        """Make these the pinned neighbours."""
+        self._pinned = {where: self._pinned.get(where, now) for where in pinned}
+
     def missing(self, where: Where, sender: Sender, frame: bytes, now: float) -> None:
         """Hold a packet for an address whose MAC the switch does not know, and query it."""
         found = self._known.get(where)
-        if found is None:
-            if len(self._known) >= MAX_NEIGHBOURS:
-                return
-            found = self._known[where] = _Neighbour(
-                _State.ASKED, now + ASK_EVERY_S, now, sender=sender, asks=1
-            )
-            self._output.append(SendQuery(where, sender, None))
+        if found is None and len(self._known) >= MAX_NEIGHBOURS:
+            return
+        # The first packet for a pinned neighbour does not wait for the next query.
+        if found is None or (found.mac is None and found.sender is None):
+            found = self._resolve(where, sender, now)
         found.sender = sender
         if found.mac is not None:
             self._output.append(Pass(where, found.mac, frame))
@@ -186,13 +191,20 @@ class Neighbours:
             if count is None or count != found.count:
                 found.count, found.used_at = count, now
                 self._probe(where, found, now)
+            elif where in self._pinned:
+                found.sender = None  # The last sender's MAC may have moved to another host.
+                self._probe(where, found, now)
             elif now - found.used_at >= UNUSED_S:
                 self.forget(where)
             else:
                 found.deadline = now + REACHABLE_S
 
     def tick(self, now: float) -> None:
-        """Repeat unanswered queries, and give up after `ASKS`."""
+        """Repeat unanswered queries, and give up after `ASKS`. Resolve pinned neighbours."""
+        for where, at in self._unknown_pinned().items():
+            if at <= now:
+                self._pinned[where] = now + REACHABLE_S
+                self._resolve(where, None, now)
         for where, found in list(self._known.items()):
             if found.state is _State.REACHABLE or found.deadline > now:
                 continue
@@ -208,12 +220,21 @@ class Neighbours:
 
     def next_deadline(self) -> float | None:
         """When `tick` or `confirm` has something to do; None: never without another event."""
-        return min((found.deadline for found in self._known.values()), default=None)
+        deadlines = (found.deadline for found in self._known.values())
+        return min((*deadlines, *self._unknown_pinned().values()), default=None)
 
     def take_output(self) -> list[Output]:
         """Return the pending outputs in order, each once."""
         output, self._output = self._output, []
         return output
+
+    def _unknown_pinned(self) -> dict[Where, float]:
+        return {where: at for where, at in self._pinned.items() if where not in self._known}
+
+    def _resolve(self, where: Where, sender: Sender | None, now: float) -> _Neighbour:
+        self._known[where] = _Neighbour(_State.ASKED, now + ASK_EVERY_S, now, sender=sender, asks=1)
+        self._output.append(SendQuery(where, sender, None))
+        return self._known[where]
 
     def _probe(self, where: Where, found: _Neighbour, now: float) -> None:
         found.state, found.asks, found.deadline = _State.PROBED, 1, now + ASK_EVERY_S

@@ -79,6 +79,9 @@ def ends(lab: Lab, internet: Network) -> list[Endpoint]:
     for end in ends:
         for address in FAR.values():
             wait_until(lambda end=end, to=address: end.ping(to, count=1).lost == 0, f"{address} answers")
+    wait_until(
+        lambda: all(len(host.ask("peers")["up"]) == 2 for host in lab.hosts.values()), "the hosts have met"
+    )
     return ends
 
 

@@ -12,7 +12,16 @@ from typing import Any, NamedTuple
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.outside.north_south import FAR, VERSIONS, asked, downloads, is_refused, path_mtu_bytes, stream
+from tests.lab.outside.north_south import (
+    FAR,
+    VERSIONS,
+    Tenant,
+    asked,
+    downloads,
+    is_refused,
+    path_mtu_bytes,
+    stream,
+)
 from tests.lab.outside.ways import external, lead_out
 from tests.lab.policy.conftest import obeyed
 
@@ -192,6 +201,21 @@ def test_a_standby_that_starts_leaves_the_routers_mac_at_the_active_host(scene: 
             scene.lab.wait_ready(SECOND)
         scene.wait_sessions()
         assert gateway.mac not in set(sent_macs(capture))
+
+
+def test_a_standby_that_has_sent_nothing_takes_over_without_its_agent() -> None:
+    with Lab.up(lab_name(), hosts=2, outside=True) as lab:
+        lab.start_agents(lease_ttl_s=60)
+        standby = lab.host(SECOND)
+        end = Tenant(lab, external(lab), hosts=(FIRST, SECOND)).endpoint(SECOND)
+        wait_until(lambda: standby.ask("peers")["up"], "the hosts have met")
+        for far in FAR.values():
+            wait_until(partial(answers, end.namespace, far), f"{far} answers by the first")
+        wait_until(lambda: lab.differences() == {}, "the switches have their flows")
+        standby.kill_agent()
+        lab.host(FIRST).switch.kill_vswitchd()
+        for far in FAR.values():
+            wait_until(partial(answers, end.namespace, far), f"{far} answers by the standby")
 
 
 def test_untranslated_packets_pass_both_ways_as_security_groups_allow(

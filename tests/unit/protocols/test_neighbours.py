@@ -219,3 +219,22 @@ def test_a_forgotten_network_takes_what_waits_along(neighbours: Simulation) -> N
     assert neighbours.machine.take_output() == [Forgotten(GATEWAY)]
     assert neighbours.receive_answer(answer_of()) == []
     assert neighbours.machine.next_deadline() is None
+
+
+def test_a_pinned_neighbour_is_asked_for_until_it_answers() -> None:
+    simulation = Simulation()
+    simulation.machine.pin([GATEWAY], 0)
+    assert simulation.until(REACHABLE_S) == [SendQuery(GATEWAY, None, None)] * (ASKS + 1)
+    assert simulation.missing() == [SendQuery(GATEWAY, ME, None)]
+    assert simulation.receive_answer(answer_of()) == [Learned(GATEWAY, MAC), Pass(GATEWAY, MAC, b"packet")]
+
+
+def test_an_unused_neighbour_stays_while_it_is_pinned_and_is_not_asked_as_its_last_sender() -> None:
+    simulation, counts = Simulation(), {GATEWAY: 1}
+    simulation.machine.pin([GATEWAY], 0)
+    simulation.missing()
+    simulation.receive_answer(answer_of())
+    simulation.until(LATEST, counts, answers=True)
+    assert set(simulation.until(2 * UNUSED_S, counts, answers=True)) == {SendQuery(GATEWAY, None, MAC)}
+    simulation.machine.pin([], simulation.now)
+    assert simulation.until(3 * UNUSED_S, counts, answers=True) == [Forgotten(GATEWAY)]

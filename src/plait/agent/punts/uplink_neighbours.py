@@ -12,7 +12,7 @@ packets of others.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from time import monotonic
@@ -64,6 +64,7 @@ class UplinkNeighbours(Part):
         self._neighbours = Neighbours(random.uniform)
         self._wake = asyncio.Event()
         self._is_swept = True
+        self._has_pinned = False
         self._external: dict[int, Network] | None = None
         engine.on_dirty(self._on_dirty, endpoints=False)
 
@@ -105,6 +106,9 @@ class UplinkNeighbours(Part):
         while True:
             self._forget_unreachable()
             now = monotonic()
+            if not self._has_pinned:
+                self._has_pinned = True
+                self._neighbours.pin(self._upstream_routers(), now)
             if self._neighbours.due(now):
                 self._neighbours.confirm(await self._packets_by_neighbour(), now)
             self._neighbours.tick(now)
@@ -116,6 +120,18 @@ class UplinkNeighbours(Part):
         if any(key.kind == "network" for key in dirty):
             self._is_swept, self._external = False, None
             self._wake.set()
+        if any(key.kind in ("router", "subnet") for key in dirty):
+            self._has_pinned = False
+            self._wake.set()
+
+    def _upstream_routers(self) -> Iterator[Where]:
+        """Yield the next hops that this host needs as a gateway host, whose switch takes over by itself."""
+        view = self._engine.view
+        for router in view.all(Router):
+            if router.gateway is not None and view.host in router.gateway.hosts:
+                for subnet in view.members("subnets", router.gateway.network).values():
+                    if isinstance(subnet, Subnet) and subnet.gateway is not None:
+                        yield Where(subnet.network, subnet.gateway)
 
     def _forget_unreachable(self) -> None:
         """Forget neighbours on networks that this host has no uplink to any more."""
@@ -156,7 +172,8 @@ class UplinkNeighbours(Part):
     async def _send_request(self, asked: SendQuery) -> None:
         version = ip_address(asked.where.address).version
         # Confirm from the host's own address: the endpoint whose packet asked first may be gone.
-        own_address = self._own_address(asked.where.network, version) if asked.mac is not None else None
+        is_for_packet = asked.mac is None and asked.sender is not None
+        own_address = None if is_for_packet else self._own_address(asked.where.network, version)
         sender = own_address or asked.sender
         view, network = self._engine.view, asked.where.network
         if sender is None or view.get(WithheldAddress, f"{network}/{sender.address}") is not None:
