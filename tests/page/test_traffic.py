@@ -197,6 +197,20 @@ def test_filters_narrow_the_table_and_the_graph(watch):
     expect(view.rows).to_have_count(5)
 
 
+def test_the_table_sorts_if_it_is_drawn_between_the_click_and_the_new_address(watch):
+    view = watch()
+    view.send(SSH, SMTP)
+    senders = view.rows.locator("td:nth-child(3)")
+    expect(senders).to_have_text(["web-2", "app-2"])
+    view.page.get_by_role("button", name="From").evaluate(
+        """(button) => {
+            button.closest(".flows").dispatchEvent(new PointerEvent("pointerenter"));
+            button.click();
+        }"""
+    )
+    expect(senders).to_have_text(["app-2", "web-2"])
+
+
 def test_arriving_traffic_moves_no_box_and_no_row_under_the_pointer(watch):
     view = watch()
     view.send(SQL)

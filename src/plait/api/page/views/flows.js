@@ -25,7 +25,9 @@ export function Flows({ address, flows, graph }) {
   const newestFirst = flows.filter((flow) => !selected.length || edges.has(flow.edge)).reverse();
   const order = Object.hasOwn(COLUMNS, address.order) ? address.order : null;
   if (order) newestFirst.sort(COLUMNS[order][1]);
-  const [held, holds] = useHeld(newestFirst, href({ edge: selected.length ? address.edge : null }));
+  // The URL can't name the view, because it changes a moment before `address` and `flows` do.
+  const view = JSON.stringify({ ...address, edge: selected.length ? address.edge : undefined });
+  const [held, holds] = useHeld(newestFirst, view);
   const [shown, more] = useLimit(held, 50);
 
   function isChosen(edge) {
