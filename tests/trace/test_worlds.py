@@ -11,6 +11,7 @@ from tests.trace.random_worlds.worlds import World, random_world
 from tests.trace.switches.real_hosts import RealHosts
 from tests.trace.switches.real_switch import OpenVSwitch
 
+from plait.apps import security_groups
 from plait.diagnose.connection import ConnectionCheck, Passage
 from plait.flows import clauses
 from plait.flows.connection import ANSWER, FIRST
@@ -27,6 +28,8 @@ PORTION = 25
 def first(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
     """The first seed of a portion. In every other one each clause of a rule has a flow of its own."""
     monkeypatch.setattr(clauses, "CLAUSES_MAX", 1 if request.param // PORTION % 2 else clauses.CLAUSES_MAX)
+    # The cached instructions depend on that limit, and must not pass between this test and others.
+    monkeypatch.setattr(security_groups, "_conjunctions", security_groups._conjunctions.__wrapped__)
     return int(request.param)
 
 
