@@ -205,8 +205,9 @@ def service_of(lab: Lab, network: str, backend: Endpoint) -> str:
 
 @pytest.mark.slow
 def test_a_port_that_floods_the_resolver_gets_its_own_meter_and_keeps_it_through_a_restart() -> None:
+    """Its share is small, so that a sender on a busy machine exceeds it, too."""
     with Lab.up(lab_name(), hosts=1) as lab:
-        lab.start_agents(port_first_packets_per_s=0)
+        lab.start_agents(port_first_packets_per_s=0, flood_percent=1)
         lab.network("net", "10.0.0.0/24")
         noisy, calm = (lab.endpoint(name, network="net", host="h1") for name in ("noisy", "calm"))
         query = dns.message.make_query(calm.name, "A").to_wire()
@@ -220,7 +221,7 @@ def test_a_port_that_floods_the_resolver_gets_its_own_meter_and_keeps_it_through
             wait_until(is_slowed_down, "the port's own meter drops", every_s=0.002)
         assert calm.exec("dig", "+short", "@10.0.0.1", noisy.name).strip() == noisy.v4
         noisy.host.kill_agent()
-        lab.start_agents(port_first_packets_per_s=0)
+        lab.start_agents(port_first_packets_per_s=0, flood_percent=1)
         assert "name" in restraints(noisy)
         assert noisy.host.ask("status")["sent"] == 0
 
