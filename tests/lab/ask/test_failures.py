@@ -52,7 +52,7 @@ def test_a_restart_changes_no_flow_and_loses_no_packet(asked: Asked, keeps_last_
         (host.directory / "state" / "view").unlink()
     host.start_agent()
     asked.lab.wait_ready("h1")
-    assert (pings.stop(wait_s=10).lost, watch.stop(), host.ask("status")["sent"]) == (0, [], 0)
+    assert (pings.stop(wait_s=10).lost_at_s, watch.stop(), host.ask("status")["sent"]) == ((), [], 0)
     assert lost(sender, stranger.v4) == 0
     asked.run(lambda intent: intent.services.delete("s", cascade=True))
 
