@@ -94,6 +94,16 @@ class Host(ConnectionPart):
         dump = self.switch.ofctl("dump-flows", BRIDGE, "--no-stats", "--no-names")
         return {line.strip() for line in dump.splitlines() if "table=" in line or "actions=" in line}
 
+    def track(self, *zones: int) -> None:
+        """Put a connection into each of these zones."""
+        for zone in zones:
+            actions = f"ct(commit,zone={zone})"
+            self.switch.ofctl("packet-out", BRIDGE, f"in_port=controller,packet={DATAGRAM},actions={actions}")
+
+    def tracked(self) -> set[int]:
+        """The zones that have connections."""
+        return {int(zone) for zone in re.findall(r"zone=(\d+)", self.switch.appctl("dpctl/dump-conntrack"))}
+
     def is_right(self) -> bool:
         """The switch has as many flows as are desired, and nothing is pending."""
         return not self.engine.switch.pending and len(self.flows()) == len(self.engine.compiler.flows)
@@ -350,28 +360,75 @@ async def test_a_hypervisor_names_a_port_by_its_name(host: Host) -> None:
 
 @pytest.mark.slow
 async def test_a_port_that_leaves_takes_the_connections_of_both_of_its_zones_along(host: Host) -> None:
-    def connections() -> set[int]:
-        dump = host.switch.appctl("dpctl/dump-conntrack")
-        return {int(zone) for zone in re.findall(r"zone=(\d+)", dump)}
-
     async with host.running():
         host.switch.add_veths("veth1")
         host.engine.change([Change(Port, "p", port("p", "veth1"))])
         await until(lambda: host.attachment("p") and host.is_right())
         assert host.attachment("p") == Attachment("p", 1)
-        for zone in (1, 2, 0x4001, 0x4002):
-            actions = f"ct(commit,zone={zone})"
-            host.switch.ofctl("packet-out", BRIDGE, f"in_port=controller,packet={DATAGRAM},actions={actions}")
-        assert connections() == {1, 2, 0x4001, 0x4002}
+        host.track(1, 2, 0x4001, 0x4002)
+        assert host.tracked() == {1, 2, 0x4001, 0x4002}
         host.engine.change([Change(Port, "p", None)])
-        await until(lambda: connections() == {2, 0x4002})
+        await until(lambda: host.tracked() == {2, 0x4002})
         asked = iter([{FlushConnections(2), FlushConnections(0x4002)}])
         # The second one is wanted again as soon as deleting begins.
         refused = await Conntrack(
             host.engine, LocalSwitch(host.switch.target, f"unix:{host.control}"), None
         ).delete(lambda: next(asked, {FlushConnections(2)}))
         assert not refused
-        assert connections() == {0x4002}
+        assert host.tracked() == {0x4002}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store_answers", ["before", "meanwhile", "after"])
+async def test_without_a_state_cache_only_the_zones_of_a_replaced_port_are_flushed(
+    host: Host, store_answers: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own, replaced = port("own", "tap1"), port("replaced", mac="02:00:00:00:00:03")
+    named = msgspec.structs.replace(port("named", mac="02:00:00:00:00:02"), name="vm")
+    async with host.running():
+        host.switch.add_veths("tap1", "tap2", "tap3")
+        host.engine.change(Change(Port, each.id, each) for each in (own, named, replaced))
+        await until(lambda: host.attachment("own"))
+        for number, name in ((2, "vm"), (3, "replaced")):
+            columns = (f"external_ids:iface-id={name}", f"ofport_request={number}")
+            device = f"tap{number}"
+            host.switch.vsctl("add-port", BRIDGE, device, "--", "set", "interface", device, *columns)
+        await until(lambda: host.attachment("named") and host.attachment("replaced") and host.is_right())
+    host.track(1, 2, 3, 0x4001, 0x4002, 0x4003)
+    host.switch.vsctl("set", "interface", "tap3", "external_ids:iface-id=new")
+    host.control.unlink()
+    host = Host(host.switch)
+    gate, at_opening = host.engine.gate, set()
+    gate.wait_for("store")
+    gate.on_open = lambda: at_opening.update(host.engine.view.ids(Attachment))
+
+    def answer() -> None:
+        ports = (own, named, port("new", mac=replaced.mac))
+        host.engine.change(Change(Port, each.id, each) for each in ports)
+        gate.mark_complete("store")
+
+    async def answer_last() -> None:
+        await until(lambda: gate.awaited <= {"store"})
+        answer()
+
+    dump_flows = OpenFlowConnection.dump_flows
+
+    async def answer_and_dump(connection, **selection):
+        if "store" in gate.awaited:
+            await until(lambda: len(gate.awaited) == 2)
+            answer()
+        return await dump_flows(connection, **selection)
+
+    if store_answers == "before":
+        answer()
+    elif store_answers == "meanwhile":
+        monkeypatch.setattr(OpenFlowConnection, "dump_flows", answer_and_dump)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(answer_last())
+        async with host.running():
+            await until(lambda: host.attachment("new") and host.attachment("named") and host.is_right())
+    assert host.tracked() == {1, 2, 0x4001, 0x4002}
+    assert at_opening >= {"own", "named"}
 
 
 @pytest.mark.slow

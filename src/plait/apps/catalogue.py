@@ -44,6 +44,9 @@ WAYS_TO_ENDPOINTS = (
 )
 """Their flows send packets to an endpoint, and forbid nothing if it is on another host."""
 
+PORT_SECURITY = App(3, "port_security", "station", port_security.endpoint, is_local=True)
+"""Its flows show which port has an OpenFlow port number."""
+
 RULES = App(21, "rules", "rule", security_groups.rule)
 """Its flows decide, and count, for rules."""
 
@@ -69,7 +72,7 @@ APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch),
     App(2, "transport", "network", transport.network),
     App(67, "other ports", "host", transport.host),
-    App(3, "port_security", "station", port_security.endpoint, is_local=True),
+    PORT_SECURITY,
     *WAYS_TO_ENDPOINTS,
     App(6, "multicast", "network", multicast.network),
     App(112, "multicast routing", "network", multicast.routes),

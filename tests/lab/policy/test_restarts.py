@@ -95,8 +95,9 @@ def test_a_port_that_takes_a_number_over_inherits_no_connections(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("keeps_cache", [True, False])
 def test_agent_flushes_only_the_connections_of_a_replaced_port_after_a_restart(
-    lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint
+    lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, keeps_cache: bool
 ) -> None:
     of, guarded = network(), group()
     stays, goes = (endpoint(of, AGENT, groups=(guarded.id,)) for _ in range(2))
@@ -106,6 +107,8 @@ def test_agent_flushes_only_the_connections_of_a_replaced_port_after_a_restart(
     kept, zone = ofport(stays), ofport(goes)
     host, left = lab.host(AGENT), goes.at_switch
     host.kill_agent()
+    if not keeps_cache:
+        (host.directory / "state" / "view").unlink()
     ref = goes.record.port
     assert ref is not None
     lab.frontend.run(lambda intent: intent.ports.delete(ref))

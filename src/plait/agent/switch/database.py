@@ -19,11 +19,11 @@ from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
 from plait.agent.part import ConnectionPart, DevicePart, Part, Parts, UnderlayPart
 from plait.agent.switch.access import SwitchAccess, SwitchLink
-from plait.agent.switch.conntrack import Zones
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.peers import Peers
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
+from plait.agent.switch.zones import Zones
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.zones import SPARE
 from plait.model import fault_kinds
@@ -107,6 +107,8 @@ class SwitchDatabase(Part):
         self._requested: dict[str, PlugRequest] = {}
         self._expected: dict[str, str] = {}
         """The ids of the ports of `Arrival`, by name."""
+        self._is_report_due = False
+        """Whether an iface-id has come to mean another port since the last report began."""
         self._refused: dict[str, str] = {}
         self._unsealed: set[str] = set()
         self._is_userspace = False
@@ -128,6 +130,7 @@ class SwitchDatabase(Part):
             named += (*self._expected, *expected)
             self._expected = expected
         if self._vswitch is not None and self._vswitch.ask_again(named):
+            self._is_report_due = True
             self._engine.gate.wait_again(SOURCE)
 
     def _port_of(self, iface_id: str) -> str:
@@ -296,6 +299,7 @@ class SwitchDatabase(Part):
 
     async def _report_ports(self, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""
+        self._is_report_due = False
         self._use_ports(dict.fromkeys(change.detached) | {a.port_id: a.device for a in change.attached})
         changes = [Change(Attachment, id, None) for id in change.detached]
         for id in change.detached:
@@ -342,7 +346,8 @@ class SwitchDatabase(Part):
         await self._zones.release(set(change.detached) - {attachment.port for attachment in held})
         await self._attach_flushed()
         self._judge_namesakes({*change.detached, *(attachment.port_id for attachment in change.attached)})
-        self._engine.gate.mark_complete(SOURCE)
+        if not self._is_report_due:
+            self._engine.gate.mark_complete(SOURCE)
 
     def _judge_again(self, problems: Iterable[InterfaceProblem]) -> None:
         """Re-evaluate the ports whose problems begin or end, because the view shows neither."""
@@ -354,7 +359,7 @@ class SwitchDatabase(Part):
         self._engine.notify_watchers({Key("port", id) for id in named})
 
     async def _retry_flushes(self) -> None:
-        """Run for ever: retry flushes that failed."""
+        """Run for ever: retry flushes that failed or were postponed."""
         while True:
             await self._has_unflushed.wait()
             reconnect = Reconnect()

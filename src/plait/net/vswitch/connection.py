@@ -217,10 +217,12 @@ class Vswitch:
         )
 
     def ask_again(self, iface_ids: Iterable[str]) -> bool:
-        """Ask `port_of` about these again; return whether an interface belongs to another port now."""
-        if differences := self._index.ask_again(iface_ids):
-            self._note(differences)
-        return bool(differences)
+        """Ask `port_of` about these again; return whether that changed the attachments."""
+        if not (differences := self._index.ask_again(iface_ids)):
+            return False
+        before = self.attachments()
+        self._note(differences)
+        return before != self._report.attachments.current
 
     def links(self) -> dict[str, Link]:
         """Port id -> MTU and state of its device."""
