@@ -120,7 +120,7 @@ def test_a_daemon_that_restarts_is_missed_by_no_packet(fabric: Fabric) -> None:
     wait_until(lambda: is_in_step(web.host), "the new agent has compared everything")
     assert pings.wait_answered(200)
     assert (report := pings.stop(wait_s=10)).lost == 0, report
-    # Not under pings: a link that comes may cost a userspace switch some packets (ADR 0081).
+    # Not under pings: tunnels lose packets when links come and go (docs/design/open-vswitch.md).
     beside = fabric.lab.endpoint("beside", network="blue", host="h1")
     assert web.ping(beside.v4).lost == 0
     assert leads_to(web.host, db.mac, db.host.address)

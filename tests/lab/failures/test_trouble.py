@@ -23,8 +23,8 @@ OPTIONS = {"lease_ttl_s": 2, "reach_grace_s": 4, "stopped_ttl_s": 600, "unattend
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Lab]:
-    """Three hosts with an etcd and leases that expire soon; the third is free."""
-    with Lab.up(lab_name(), hosts=3, cluster=True) as lab:
+    """Four hosts with an etcd and leases that expire soon; the last two are free."""
+    with Lab.up(lab_name(), hosts=4, cluster=True) as lab:
         for name in ("h1", "h2"):
             lab.host(name).start_agent(**OPTIONS)
         lab.wait_ready("h1", "h2")
@@ -34,8 +34,8 @@ def cluster() -> Iterator[Lab]:
         yield lab
 
 
-def is_sound(lab: Lab) -> bool:
-    audits = [lab.host(name).ask("audit") for name in ("h1", "h2")]
+def is_sound(lab: Lab, *more_hosts: str) -> bool:
+    audits = [lab.host(name).ask("audit") for name in ("h1", "h2", *more_hosts)]
     agree = not any(audit["differences"] or audit["pending"] for audit in audits)
     return agree and not lab.frontend.run(lambda intent: audit(intent.store))
 
@@ -125,35 +125,44 @@ def test_a_second_agent_of_one_name_says_so_and_disturbs_nobody_until_the_first_
 def test_a_restored_store_counts_once_it_was_accepted_and_gets_its_missing_records(
     cluster: Lab,
 ) -> None:
+    """Only h4 loses a link, which can cost its tunnels a few packets (docs/design/open-vswitch.md)."""
+    cluster.host("h4").start_agent(**OPTIONS)
+    cluster.wait_ready("h1", "h2", "h4")
+    left, right = (cluster.endpoint(name, network="blue", host="h4") for name in ("left", "right"))
     one, two = cluster.endpoints()["on-h1"], cluster.endpoints()["on-h2"]
     data, backup = cluster.directory / "etcd", cluster.directory / "etcd.backup"
-    deleted = cluster.endpoint("deleted", network="blue", host="h2")
+    deleted = cluster.endpoint("deleted", network="blue", host="h4")
     cluster.storage.stop(signal.SIGTERM)
     shutil.copytree(data, backup)
     cluster.storage.start()
-    cluster.wait_ready("h1", "h2")
+    cluster.wait_ready("h1", "h2", "h4")
     deleted.delete()
-    late = cluster.endpoint("late", network="blue", host="h1")
+    late = cluster.endpoint("late", network="blue", host="h4")
+    wait_until(lambda: left.reaches(one.v4) and left.reaches(two.v4), "h4 is in the mesh", timeout_s=30)
     assert late.ping(two.v4).lost == 0
     pings = Pinger(one.namespace, [two.v4], interval_s=0.002).start()
+    local_pings = Pinger(left.namespace, [right.v4], interval_s=0.002).start()
     cluster.storage.stop()
     shutil.rmtree(data)
     backup.rename(data)
     cluster.storage.start()
-    wait_until(lambda: held(cluster).keys() >= {"h1", "h2"}, "both hosts hold", timeout_s=30)
+    wait_until(lambda: held(cluster).keys() >= {"h1", "h2", "h4"}, "all hosts hold", timeout_s=30)
     assert late.reaches(two.v4)
     plait(cluster, "store", "accept", "--all")
-    cluster.wait_ready("h1", "h2")
+    cluster.wait_ready("h1", "h2", "h4")
     wait_until(lambda: not late.reaches(two.v4), "what the backup does not know is gone", timeout_s=30)
 
     def ports() -> set[str]:
         return {port.name for port in cluster.frontend.run(lambda intent: intent.ports.list())}
 
-    assert ports() == {"on-h1", "on-h2", "deleted"}
+    assert ports() == {"on-h1", "on-h2", "left", "right", "deleted"}
     cluster.frontend.run(lambda intent: intent.ports.delete("deleted"))
     wait_until(
-        lambda: is_sound(cluster), "the store holds what follows from it, and agents agree", timeout_s=30
+        lambda: is_sound(cluster, "h4"),
+        "the store holds what follows from it, and agents agree",
+        timeout_s=30,
     )
     assert pings.wait_answered(200)
-    assert pings.stop(wait_s=10).lost == 0
+    assert (pings.stop(wait_s=10).lost_at_s, local_pings.stop(wait_s=10).lost_at_s) == ((), ())
+    assert left.ping(two.v4).lost == 0
     late.remove()
