@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from plait.lab import netns
 from plait.wire.conversation import decode_any
-from plait.wire.internet import TCP_RST, TCP_SYN
+from plait.wire.internet import ETH_IPV4, ETHERNET_HEADER_BYTES, TCP_RST, TCP_SYN
 
 TCP_FIN, TCP_PSH = 0x01, 0x08
-_ETH_P_ALL, _SO_RCVBUFFORCE = 3, 33
+_ARPHRD_ETHER, _ETH_P_ALL, _SO_RCVBUFFORCE = 1, 3, 33
 
 Client = tuple[str, int]
 
@@ -25,28 +25,46 @@ class Segment(NamedTuple):
     client: Client
     is_from_server: bool
     flags: int
+    sequence: int = 0
+
+    @property
+    def opens(self) -> bool:
+        return bool(self.flags & TCP_SYN) and not self.is_from_server
 
 
-class ServerCapture:
-    """All frames of a namespace's `eth0`. They stay readable after the device is gone."""
+class Capture:
+    """The TCP segments over IPv4 that enter or leave a namespace. They stay readable after it is gone."""
 
     def __init__(self, namespace: str) -> None:
         self._socket = netns.inside(namespace, _open)
 
-    def stop(self) -> list[Segment]:
-        with self._socket:
-            return list(self._segments())
-
-    def _segments(self) -> Iterator[Segment]:
-        self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)  # Clears the removed device's ENETDOWN.
-        with suppress(BlockingIOError):
+    def stop(self, *, is_server: bool) -> list[Segment]:
+        segments = []
+        with self._socket, suppress(BlockingIOError):
             while True:
-                frame, address = self._socket.recvfrom(128)
-                seen, is_sent = decode_any(frame), address[2] == socket.PACKET_OUTGOING
-                if seen.protocol == "tcp" and is_sent:
-                    yield Segment((seen.destination, seen.destination_port), True, seen.tcp_flags)
-                elif seen.protocol == "tcp":
-                    yield Segment((seen.source, seen.source_port), False, seen.tcp_flags)
+                frame, (_, eth_type, kind, link, _) = self._socket.recvfrom(128)
+                seen = decode_any(frame)
+                if (link, eth_type, seen.protocol) != (_ARPHRD_ETHER, ETH_IPV4, "tcp"):
+                    continue
+                is_from_server = (kind == socket.PACKET_OUTGOING) == is_server
+                ends = (seen.source, seen.source_port), (seen.destination, seen.destination_port)
+                tcp = frame[ETHERNET_HEADER_BYTES + 4 * (frame[ETHERNET_HEADER_BYTES] & 0xF) :]
+                sequence = int.from_bytes(tcp[4:8])
+                segments.append(Segment(ends[is_from_server], is_from_server, seen.tcp_flags, sequence))
+        return segments
+
+
+def untranslated(at_server: Iterable[Segment], at_clients: Iterable[Segment]) -> Iterator[Segment]:
+    """Yield a server's segments with the ports that the clients chose.
+
+    A tracker may translate a reused source port, but keeps the sequence number of the SYN.
+    """
+    openers = {each.sequence: each.client for each in at_clients if each.opens}
+    origins: dict[Client, Client] = {}
+    for each in at_server:
+        if each.opens:
+            origins[each.client] = openers.get(each.sequence, each.client)
+        yield each._replace(client=origins.get(each.client, each.client))
 
 
 def dropped_by_closing(segments: Iterable[Segment]) -> set[Client]:
@@ -57,7 +75,7 @@ def dropped_by_closing(segments: Iterable[Segment]) -> set[Client]:
     """
     dropped = set[Client]()
     unanswered: dict[Client, set[Client]] = {}  # Each with those that were dropped before it began.
-    for client, is_from_server, flags in segments:
+    for client, is_from_server, flags, _ in segments:
         if is_from_server and flags & TCP_SYN:
             unanswered[client] = set(dropped)
         elif is_from_server and flags & TCP_PSH:
@@ -68,7 +86,6 @@ def dropped_by_closing(segments: Iterable[Segment]) -> set[Client]:
 
 
 def _open() -> socket.socket:
-    raw = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK)
+    raw = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.htons(_ETH_P_ALL))
     raw.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 64 << 20)
-    raw.bind(("eth0", _ETH_P_ALL))
     return raw

@@ -13,7 +13,15 @@ from typing import NamedTuple
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
 from tests.lab.docker.containers import page, start, taking
-from tests.lab.docker.resets import TCP_FIN, TCP_PSH, Client, Segment, ServerCapture, dropped_by_closing
+from tests.lab.docker.resets import (
+    TCP_FIN,
+    TCP_PSH,
+    Capture,
+    Client,
+    Segment,
+    dropped_by_closing,
+    untranslated,
+)
 from tests.lab.outside.ways import exit_of
 from tests.support.tiers import sized
 
@@ -96,13 +104,13 @@ def test_rolling_updates_lose_no_request(
 ) -> None:
     web = network("--opt", f"plait.external={internet.name}")
     hosts = engines["h1"], engines["h2"]
-    captures: list[ServerCapture] = []
+    captures: list[Capture] = []
 
     def release(number: int) -> None:
         engine, name = hosts[number % 2], f"v{number}"
         options = (*CHECKED, "--stop-signal=TERM", *(f"--label={each}" for each in SERVED))
         start(engine, web, name, *options, command=("sh", "-c", server))
-        captures.append(ServerCapture(str(engine.namespaces()[name])))
+        captures.append(Capture(str(engine.namespaces()[name])))
         wait_until(
             lambda: engine.ask("GET", f"/containers/{name}/json")["State"]["Health"]["Status"] == "healthy",
             f"{name} is healthy",
@@ -117,11 +125,14 @@ def test_rolling_updates_lose_no_request(
         "service": (str(engines["h3"].namespaces()["client"]), address_of(lab, "shop")),
         "published": (lab.outside.far, f"{outside}:8080"),
     }
+    clients = [Capture(namespace) for namespace, _ in targets.values()]
     with requests(targets) as lost:
         for number in range(UPDATES):
             release(number + 1)
             hosts[number % 2].docker("stop", f"v{number}")
-    dropped = Counter(client for each in captures for client in dropped_by_closing(each.stop()))
+    sent = [segment for each in clients for segment in each.stop(is_server=False)]
+    served = [untranslated(each.stop(is_server=True), sent) for each in captures]
+    dropped = Counter(client for segments in served for client in dropped_by_closing(segments))
     # Each connection that a capture shows as dropped by its server accounts for one lost request.
     assert Counter(each.client for each in lost) <= (dropped if server == ABRUPT else Counter()), lost
 
@@ -145,6 +156,13 @@ def test_only_a_connection_that_a_closing_server_ended_counts_as_dropped(exchang
     flags = {"S": TCP_SYN, "R": TCP_RST, "F": TCP_FIN, "P": TCP_PSH}
     segments = [Segment((word[0], 1), word[1] == "<", flags[word[2]]) for word in exchange.split()]
     assert dropped_by_closing(segments) == {(each, 1) for each in dropped}
+
+
+def test_a_dropped_connection_is_found_by_its_sequence_number_if_its_port_was_translated() -> None:
+    chosen, seen = ("a", 40420), ("a", 40421)
+    sent = [Segment(chosen, False, TCP_SYN, 7), Segment(seen, False, TCP_SYN, 8)]
+    served = [Segment(seen, False, TCP_SYN, 7), Segment(seen, True, TCP_SYN, 8), Segment(seen, True, TCP_RST)]
+    assert dropped_by_closing(untranslated(served, sent)) == {chosen}
 
 
 @pytest.mark.slow
