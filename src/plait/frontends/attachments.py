@@ -231,7 +231,7 @@ class Attachments(Part):
         await self._meet_others(port)
         attached = Attached(port=port, device=device, config=await self._config_of(port))
         network = self._site.engine.view.get(Network, port.network)
-        if network is not None and any(":" in each for each in port.ips):
+        if network is not None and any(":" in address for address in port.ips):
             refuse_small_mtu(self._site.engine.view, network)
         if wanted is not None:
             await self._set_up(wanted, attached)
@@ -279,22 +279,24 @@ class Attachments(Part):
         Answers to connections by published ports must leave by the network that these came in by.
         """
         if isinstance(wanted.link, Veth) and wanted.link.namespace is not None:
-            is_way_out = bool(wanted.published) or await self._is_way_out(attached.port)
+            is_preferred = bool(wanted.published) or await self._is_only_egress(attached.port)
             network = Lens(self._site.engine.view).network(attached.port.network)
             metric = _INTERNAL_METRIC if network is not None and network.is_internal else 0
             set_up = partial(
-                links.set_up, namespace=wanted.link.namespace, is_way_out=is_way_out, metric=metric
+                links.set_up, namespace=wanted.link.namespace, is_preferred=is_preferred, metric=metric
             )
             await to_its_end(partial(set_up, wanted.link.interface, attached.config.end))
 
-    async def _is_way_out(self, port: Port) -> bool:
+    async def _is_only_egress(self, port: Port) -> bool:
         """Whether a container in several networks leaves by this one, as the only one with egress."""
         view = self._site.engine.view
         beside = view.members("ports of namespace", port.namespace or "").values()
-        others = [each for each in beside if isinstance(each, Port) and each.id != port.id]
+        others = [other for other in beside if isinstance(other, Port) and other.id != port.id]
         if not others or not await network_has_egress(self._site, port.project, port.network):
             return False
-        return not any([await network_has_egress(self._site, each.project, each.network) for each in others])
+        return not any(
+            [await network_has_egress(self._site, other.project, other.network) for other in others]
+        )
 
     async def _config_of(self, port: Port) -> InterfaceConfig:
         """Wait for the port's network, which reaches this host a moment after a change. Raises NotUp."""
@@ -378,7 +380,7 @@ class Attachments(Part):
     async def _delete(self, device: str, port: Port) -> None:
         self.containers.forget_port(port.id)
         below = self._site.engine.view.members("subports", port.id).values()
-        subports = [each for each in below if isinstance(each, Port) and self._has_tap(port)]
+        subports = [subport for subport in below if isinstance(subport, Port) and self._has_tap(port)]
         if is_attached(port) and not subports and self._site.own.records.port(port.id) is not None:
             self._site.own.remove(port)
         else:
@@ -417,7 +419,7 @@ class Attachments(Part):
         await self._site.engine.gate.opened()
         with self._links.watching(self._links_removed):
             # Without a pause, so that the taps exist before the agent is ready and libvirt starts.
-            for port in (each for each in self._site.engine.view.all(Port) if each.id in self._devices):
+            for port in (known for known in self._site.engine.view.all(Port) if known.id in self._devices):
                 with suppress(LinkUnusable, OSError):  # `_settle` tries again.
                     self._restore_tap(port)
             await self._sweep()
@@ -445,7 +447,7 @@ class Attachments(Part):
             await own.loaded()
             ports = own.records.find_all(Port, keys.bound.prefix(self._host))
             linked = await self._links.aliases(self._prefix)
-            for port in (each for each in ports if is_attached(each) and not self._has_tap(each)):
+            for port in (known for known in ports if is_attached(known) and not self._has_tap(known)):
                 if port.device and port.device.startswith(self._prefix) and port.device not in linked:
                     await self._delete(port.device, port)
             self._is_swept = True

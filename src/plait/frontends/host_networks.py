@@ -119,7 +119,7 @@ class HostNetworks(Part):
             key, AttachmentSpec(port=port, project=project, link=Veth(interface=interface))
         )
         # No routes but those to the network's subnets: the host has its own.
-        routes = tuple(each for each in attached.config.inside if each.destination in prefixes)
+        routes = tuple(route for route in attached.config.inside if route.destination in prefixes)
         end = msgspec.structs.replace(attached.config.end, routes=routes)
         await to_its_end(partial(links.set_up, interface, end))
         return attached

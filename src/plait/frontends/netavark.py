@@ -278,8 +278,8 @@ class Netavark(Part):
         await self._site.own.use_network(requested.project, provided.network.id)
         there = await intent.subnets.list(provided.network.id)
         return asked | {
-            "subnets": [{"subnet": each.prefix, "gateway": each.gateway} for each in there],
-            "ipv6_enabled": any(each.version == 6 for each in there),
+            "subnets": [{"subnet": subnet.prefix, "gateway": subnet.gateway} for subnet in there],
+            "ipv6_enabled": any(subnet.version == 6 for subnet in there),
             "ipam_options": _WITHOUT_IPAM,
             "dns_enabled": False,
         }

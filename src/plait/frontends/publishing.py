@@ -46,7 +46,7 @@ async def publish_here(site: Site, port: Port, numbers: Sequence[PortNumber], ex
     network = (await load_external(published.store, port.project, external)).network
     uplink = site.host_uplink if is_host_uplink(network) else None
     if uplink is not None:
-        listeners = [at for each in wanted for at in each.listeners]
+        listeners = [listener for number in wanted for listener in number.listeners]
         await uplink.refuse_taken(listeners, engine="podman" if wanted[0].is_bound else None)
     elif is_host_uplink(network):
         raise IntentError(

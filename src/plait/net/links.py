@@ -421,16 +421,16 @@ def set_up(
     end: End,
     *,
     namespace: str | Path | None = None,
-    is_way_out: bool = False,
+    is_preferred: bool = False,
     metric: int = 0,
 ) -> None:
     """Configure an endpoint's interface and bring it up; parts that are configured already are no error.
 
-    If another interface already has a route to the same prefix, it keeps it, unless this one `is_way_out`.
+    If another interface already has a route to the same prefix, it keeps it, unless this one `is_preferred`.
     `metric` is that of its routes; 0: the kernel's usual one. Raises LinkUnusable.
     """
     try:
-        _within(namespace, lambda: _set_up(interface, end, REPLACE if is_way_out else EXCLUSIVELY, metric))
+        _within(namespace, lambda: _set_up(interface, end, REPLACE if is_preferred else EXCLUSIVELY, metric))
     except OSError as error:
         where = f" in {namespace}" if namespace is not None else ""
         raise LinkUnusable(f"interface {interface!r}{where} can't be set up: {_reason(error)}") from None

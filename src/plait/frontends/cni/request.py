@@ -210,7 +210,7 @@ def spec_of(request: CniRequest) -> AttachmentSpec:
     port = PortSpec(
         name=port_name(pod or request.container[:12], request.key),
         network=config.network or config.name,
-        addresses=tuple(dict.fromkeys(each.partition("/")[0] for each in asked)) or None,
+        addresses=tuple(dict.fromkeys(address.partition("/")[0] for address in asked)) or None,
         mac=runtime.mac or args.get("MAC") or None,
         groups=tuple(dict.fromkeys((*config.groups, *config.group))),
         aliases=tuple(dict.fromkeys(filter(is_domain, (pod, *runtime.aliases.get(config.name, ()))))),

@@ -48,7 +48,8 @@ _SMALL_BYTES = 64
 class ConnectivityChecks:
     """The checks of the `client` of `host`, which is in `namespace`.
 
-    `has_names`: whether the host runs a resolver. `has_uplink`: whether it has one to the network of `ways`.
+    `has_names`: whether the host runs a resolver. `has_uplink`: whether it has an uplink to the external
+    network of `access`.
     """
 
     request: Request
@@ -56,7 +57,7 @@ class ConnectivityChecks:
     version: Version
     namespace: PrivateNamespace
     client: Attached
-    ways: ExternalAccess | None
+    access: ExternalAccess | None
     has_names: bool
     has_uplink: bool
     _results: list[Result] = field(default_factory=list)
@@ -118,17 +119,17 @@ class ConnectivityChecks:
         await self._check(Check.NAMES, self.host, partial(exchanges.resolve, self.namespace, *question))
 
     async def _check_external(self) -> None:
-        if self.ways is None:
+        if self.access is None:
             return
-        if excuse := self._why_no_egress(self.ways):
+        if excuse := self._why_no_egress(self.access):
             self._skip(Check.OUT, self.host, excuse)
             self._skip(Check.IN, self.host, excuse)
             return
-        ping = partial(exchanges.ping, self.namespace, self.ways.routers[self.version])
+        ping = partial(exchanges.ping, self.namespace, self.access.routers[self.version])
         has_egress = await self._check(Check.OUT, self.host, ping)
-        with_entrance = sorted({self.host, *self.ways.entrances})
+        with_entrance = sorted({self.host, *self.access.entrances})
         to = next_host(self.host, with_entrance)
-        for address, port in self.ways.entrances.get(to, ()):
+        for address, port in self.access.entrances.get(to, ()):
             if (":" in address) != (self.version == 6):
                 continue
             if has_egress:
@@ -137,13 +138,13 @@ class ConnectivityChecks:
             else:
                 self._skip(Check.IN, to)
 
-    def _why_no_egress(self, ways: ExternalAccess) -> str:
+    def _why_no_egress(self, access: ExternalAccess) -> str:
         """Return why this client has nothing to reach outside; "" if it has."""
-        if not (self.has_uplink or ways.gateway.hosts):
+        if not (self.has_uplink or access.gateway.hosts):
             return "no uplink to the external network"
-        if self.version not in ways.routers:
+        if self.version not in access.routers:
             return f"the external network has no IPv{self.version} gateway to ping"
-        return "" if ways.gateway.snat or self.version == 6 else "routers do not translate IPv4"
+        return "" if access.gateway.snat or self.version == 6 else "routers do not translate IPv4"
 
     def _stream(self, address: str, port: int, to: str) -> Exchange:
         return partial(exchanges.stream, self.namespace, address, port, self.request.number(to), _SMALL_BYTES)

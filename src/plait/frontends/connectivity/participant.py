@@ -193,17 +193,17 @@ class ConnectivityTester(Part):
         self, request: Request, namespace: PrivateNamespace, client: Attached
     ) -> tuple[Result, ...]:
         config = self._site.config
-        ways = await read_ways(Intent(self._site.store, project=project_of(request.id)), request)
+        access = await read_ways(Intent(self._site.store, project=project_of(request.id)), request)
         uplinks = {mapping.physical for mapping in config.bridge_mappings}
-        has_uplink = ways is not None and any(
-            physical_of(segment) in uplinks for segment in ways.external.segments
+        has_uplink = access is not None and any(
+            physical_of(segment) in uplinks for segment in access.external.segments
         )
         has_names = config.dns and config.host_services
         async with asyncio.TaskGroup() as tasks:
             families = [
                 tasks.create_task(
                     ConnectivityChecks(
-                        request, self._host, version, namespace, client, ways, has_names, has_uplink
+                        request, self._host, version, namespace, client, access, has_names, has_uplink
                     ).run()
                 )
                 for version in VERSIONS

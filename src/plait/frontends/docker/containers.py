@@ -300,7 +300,10 @@ class ContainerFollower:
         ]
         record, described = await self._describer.describe(container, members)
         described += self._moved.problems(container.labels)
-        problems = [each if isinstance(each, Fault) else problem_of(members[0], each) for each in described]
+        problems = [
+            problem if isinstance(problem, Fault) else problem_of(members[0], problem)
+            for problem in described
+        ]
         if not record.endpoints:
             self._reconciler.forget(id)
         elif record != self._reconciler.containers.get(id) or container != before:

@@ -166,7 +166,10 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         endpoints = [
             joined for _, joined in sorted(self.network_settings.networks.items()) if joined.endpoint_id
         ]
-        return sorted(endpoints, key=lambda each: (-each.gw_priority, not (each.gateway and each.gateway_v6)))
+        return sorted(
+            endpoints,
+            key=lambda endpoint: (-endpoint.gw_priority, not (endpoint.gateway and endpoint.gateway_v6)),
+        )
 
     @property
     def labels(self) -> dict[str, str]:

@@ -38,10 +38,11 @@ class MovedProjects:
     def problems(self, labels: Mapping[str, str]) -> Iterator[str]:
         """Yield the problem of a container with these labels, if Compose has left the override file out."""
         project, service, is_one_off, files = (
-            labels.get(_LABEL + each, "") for each in ("project", "service", "oneoff", "project.config_files")
+            labels.get(_LABEL + suffix, "")
+            for suffix in ("project", "service", "oneoff", "project.config_files")
         )
         moved = self._projects.get(project)
         if moved is None or service not in moved.services or is_one_off != "False":
             return
-        if all(PurePath(each).name != OVERRIDE_FILE for each in files.split(",")):
+        if all(PurePath(file).name != OVERRIDE_FILE for file in files.split(",")):
             yield f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"

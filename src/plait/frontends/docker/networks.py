@@ -243,13 +243,15 @@ class DockerNetworks:
 
         async def note(provided: ProvisionedNetwork) -> None:
             taken = await self._pool_ids()
-            of = zip(pooled, provided.subnets, strict=True)
+            subnets = zip(pooled, provided.subnets, strict=True)
             docker = DockerNetwork(
                 host=self._host,
                 id=request.network_id,
                 network=provided.network.id,
                 project=requested.project,
-                pools=tuple(DockerPool(id_of(prefix, taken), at.id, at.prefix) for prefix, at in of),
+                pools=tuple(
+                    DockerPool(id_of(prefix, taken), subnet.id, subnet.prefix) for prefix, subnet in subnets
+                ),
                 groups=provided.groups or self._former_groups(intent, provided.network.id),
                 external=provided.external,
                 is_internal=request.is_internal,
@@ -266,8 +268,8 @@ class DockerNetworks:
             requested.network or f"docker-{request.network_id[:12]}",
             requested,
             [
-                SubnetRequest(prefix, each.gateway.partition("/")[0], prefix in self._proposed)
-                for prefix, each in zip(pooled, request.pools, strict=True)
+                SubnetRequest(prefix, pool.gateway.partition("/")[0], prefix in self._proposed)
+                for prefix, pool in zip(pooled, request.pools, strict=True)
             ],
             is_internal=request.is_internal,
             keep=note,

@@ -79,8 +79,8 @@ class StartingContainers:
         except _TROUBLE:
             return None
 
-        def title(each: ListedContainer) -> str:
-            return each.title if each.title in titles else ""
+        def title(container: ListedContainer) -> str:
+            return container.title if container.title in titles else ""
 
         # The last are inspected first: if all of these return, the others need no inspection.
         candidates = sorted(

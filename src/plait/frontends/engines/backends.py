@@ -90,7 +90,9 @@ async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
             elif all(other.service != backend.service for other in wanted.values()):
                 wanted[keys.backend(backend.service, backend.key)] = replace(backend, declared=declared)
     differing = {
-        key: each for key, each in wanted.items() if _comparable(before.get(key)) != _comparable(each)
+        key: backend
+        for key, backend in wanted.items()
+        if _comparable(before.get(key)) != _comparable(backend)
     }
     site.own.records.change({**dict.fromkeys(before.keys() - wanted.keys()), **differing})
     return unknown

@@ -160,12 +160,12 @@ def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> Containe
     asked = [BackendPlan(member, member.settings, endpoints) for member in container.members]
     asked += (BackendPlan(owner, endpoint.options, (endpoint,)) for endpoint in endpoints)
     is_open = bool(ports) and not any(port.is_closed for port in ports)
-    asked = [each for each in asked if is_open and each.member.readiness is not None]
+    asked = [backend for backend in asked if is_open and backend.member.readiness is not None]
     for index, port in enumerate(ports):
-        here = (each.settings for each in asked if each.endpoints[0] == port.endpoint)
+        here = (backend.settings for backend in asked if backend.endpoints[0] == port.endpoint)
         numbers = (number for settings in here if settings.service is None for number in settings.published)
         ports[index] = replace(port, published=tuple(numbers))
-    backends = (each for each in asked if each.settings.service or each.settings.of_features)
+    backends = (backend for backend in asked if backend.settings.service or backend.settings.of_features)
     return ContainerPlan(tuple(ports), tuple(backends), tuple(dict.fromkeys(problems)))
 
 

@@ -57,8 +57,8 @@ class ForeignInterfaces(Part):
         if (before := self._reconciler.containers.get(id)) is None:
             return
         ports = self._site.engine.view.members("ports of namespace", before.namespace).values()
-        ours = {each.mac for each in ports if isinstance(each, Port)}
-        foreign = {name: is_way_out for name, mac, is_way_out in interfaces if mac not in ours}
+        ours = {port.mac for port in ports if isinstance(port, Port)}
+        foreign = {name: has_egress for name, mac, has_egress in interfaces if mac not in ours}
         after = replace(before, foreign_networks=tuple(foreign), has_foreign_egress=any(foreign.values()))
         if after != before:
             self._reconciler.put_later(after)
@@ -66,9 +66,10 @@ class ForeignInterfaces(Part):
 
 def _interfaces() -> list[tuple[str, str, bool]]:
     """Return each routed interface to another namespace, with its MAC and whether it has a default route."""
-    routes = [each for each in routing.routes() if not each.prefix.startswith(("fe80:", "ff00:"))]
+    routes = [route for route in routing.routes() if not route.prefix.startswith(("fe80:", "ff00:"))]
     return [
-        (name, links.mac(name), any(each.endswith("/0") for each in prefixes))
+        (name, links.mac(name), any(prefix.endswith("/0") for prefix in prefixes))
         for name, state in sorted(links.states().items())
-        if state.leads_away and (prefixes := [each.prefix for each in routes if each.device == state.index])
+        if state.leads_away
+        and (prefixes := [route.prefix for route in routes if route.device == state.index])
     ]

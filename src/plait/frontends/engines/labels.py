@@ -163,7 +163,7 @@ def read_groups(labels: Mapping[str, str]) -> tuple[str, ...]:
 
 def read_domains(*labels: Mapping[str, str]) -> frozenset[Destination]:
     """Return the destinations that a container may reach. Raises Invalid, also for an empty label."""
-    named = [(label, _split_list(each[label])) for each in labels for label in DOMAINS if label in each]
+    named = [(label, _split_list(given[label])) for given in labels for label in DOMAINS if label in given]
     for label, texts in named:
         if not texts:
             raise Invalid(f"label {label} is empty", "name a domain like example.com:443, or leave it out")
@@ -207,5 +207,5 @@ def _split_list(text: str) -> list[str]:
 
 def remedy_for_key(key: str, known: Collection[str]) -> str:
     """Return the key that a user probably meant, or else all keys. An unknown one may be meant to filter."""
-    near = [each for each in known if each.partition(".")[2] == key] or misspelt(key, known)
+    near = [label for label in known if label.partition(".")[2] == key] or misspelt(key, known)
     return f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"

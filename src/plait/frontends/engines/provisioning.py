@@ -330,7 +330,7 @@ async def _unpublish_all(intent: Intent, network: Network) -> Sequence[Publicati
         if publication.port_network == network.id or publication.service in services
     ]
     of_hosts = [publication for publication in inbound if publication.floating is None]
-    await intent.published.unpublish_all([each.id for each in of_hosts])
+    await intent.published.unpublish_all([publication.id for publication in of_hosts])
     return of_hosts
 
 
@@ -386,15 +386,17 @@ def choose_prefix(
     """
     if version == 6:
         return str(ipaddress.IPv6Network((0xFD << 120 | chance.getrandbits(40) << 80, 64)))
-    ranges = sorted(CHOSEN_V4, key=lambda each: any(ipaddress.ip_address(at) in each for at in of_hosts))
-    for avoided in (reached, [each for each in reached if each.is_on_link]):
-        used = [*taken, *of_hosts, *(each.prefix for each in avoided)]
+    ranges = sorted(CHOSEN_V4, key=lambda block: any(ipaddress.ip_address(at) in block for at in of_hosts))
+    for avoided in (reached, [route for route in reached if route.is_on_link]):
+        used = [*taken, *of_hosts, *(route.prefix for route in avoided)]
         for chosen_from in ranges:
             if free := _free_prefixes(chosen_from, used):
                 return str(ipaddress.IPv4Network((chance.choice(free) << _BITS, 32 - _BITS)))
-    ways = [f"{each.prefix} by {each.device}" for each in reached if each.is_on_link and "." in each.prefix]
+    on_link = [
+        f"{route.prefix} by {route.device}" for route in reached if route.is_on_link and "." in route.prefix
+    ]
     raise Invalid(
-        f"no private IPv4 prefix is left for a new network, because this host reaches {', '.join(ways)}",
+        f"no private IPv4 prefix is left for a new network, because this host reaches {', '.join(on_link)}",
         "choose one with --subnet",
     )
 

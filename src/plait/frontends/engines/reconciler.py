@@ -230,7 +230,7 @@ class ContainerReconciler(Part):
         former = {AddressPair(prefix) for plan in before.ports for prefix in plan.routes}
         pairs = set(port.address_pairs) - former | set(map(AddressPair, wanted.routes))
         if pairs != set(port.address_pairs):
-            ordered = tuple(sorted(pairs, key=lambda each: each.prefix))
+            ordered = tuple(sorted(pairs, key=lambda pair: pair.prefix))
             await self._own.intent(port.project).ports.set(port.id, address_pairs=ordered)
 
     async def _set_names(self, wanted: PortPlan, container: Container, *, may_rename: bool) -> None:

@@ -134,11 +134,11 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
             if is_declared(publication) and number not in wanted
         ]
     )
-    for each in wanted:
-        if each not in there:
+    for number in wanted:
+        if number not in there:
             await published.publish(
-                each,
-                name=publication_name(port.id, each.protocol, each.number),
+                number,
+                name=publication_name(port.id, number.protocol, number.number),
                 network=await outside_of(site, port.project, port.network, external),
                 port=port.id,
                 host=site.config.host,
