@@ -298,7 +298,7 @@ class Driver:
     def _report_incompatible_hosts(self, names: Set[str]) -> None:
         """Report the hosts whose encryption is incompatible with this host's."""
         # A rack has no such option: `ReachPlanes` reports it.
-        names = {each for each in names if not each.startswith(FOREIGN_HOST)}
+        names = {name for name in names if not name.startswith(FOREIGN_HOST)}
         problem = Message(
             f"{some('host', sorted(names))} can't be reached, because option encryption differs from this "
             f"host's {str(self.config.encryption)!r}",

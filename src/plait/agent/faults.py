@@ -92,5 +92,5 @@ class Faults:
         if not problems:
             del self._by_source[source]
         present = (problem for of_source in self._by_source.values() for problem in of_source)
-        self.reported = tuple(sorted(present, key=lambda each: each.is_warning)[:MAX_REPORTED])
+        self.reported = tuple(sorted(present, key=lambda fault: fault.is_warning)[:MAX_REPORTED])
         self.on_change(self.reported)

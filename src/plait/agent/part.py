@@ -210,7 +210,7 @@ class Parts:
                         f"{type(part).__name__}.{name} is never called: derive from {role.__name__}"
                     )
             self.as_added.append(part)
-            insort(self._in_turn, part, key=lambda each: each.turn)
+            insort(self._in_turn, part, key=lambda other: other.turn)
             self.handlers |= part.handlers()
             for call, addition in part.additions().items():
                 self.handlers[call] = partial(_call_with_addition, self.handlers[call], addition)

@@ -129,7 +129,7 @@ def segments_of(engine: Engine) -> Segments:
     """
 
     def learn(learned: Learned) -> None:
-        engine.change([Change(RemotePrefix, id, each) for id, each in learned.items()])
+        engine.change([Change(RemotePrefix, id, prefix) for id, prefix in learned.items()])
 
     def on_dirty(dirty: set[Key]) -> None:
         if any(key.kind in _OF_INTEREST for key in dirty):
@@ -161,7 +161,7 @@ def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
         transport=network.transport,
         exports=frozenset(network.export_targets),
         imports=frozenset(network.import_targets),
-        routed=tuple(sorted(routed, key=lambda each: (each.vni, each.prefix))),
+        routed=tuple(sorted(routed, key=lambda subnet: (subnet.vni, subnet.prefix))),
     )
 
 

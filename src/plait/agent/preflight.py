@@ -44,7 +44,7 @@ async def findings(config: Config) -> list[Finding]:
         "socket": asyncio.to_thread(_check_writable, Path(config.socket).parent),
     }
     options = Finding(check="options", ok=True, detail=f"valid, for host {config.host}")
-    return [options, *await asyncio.gather(*(_run_check(*each) for each in checks.items()))]
+    return [options, *await asyncio.gather(*(_run_check(name, check) for name, check in checks.items()))]
 
 
 async def _run_check(name: str, check: Awaitable[str]) -> Finding:

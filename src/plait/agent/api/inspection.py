@@ -307,7 +307,7 @@ async def dropped(
         of_defaults = cookie(DEFAULTS.number, Key("policy", endpoint.policy))
         flows = await connection.dump_flows(cookie=of_defaults, cookie_mask=_WHOLE_COOKIE)
         denied = sum(flow.n_packets for flow in flows if denies(flow))
-    owners = {of_port(endpoint.id, way) for way in TrafficDirection}
+    owners = {of_port(endpoint.id, direction) for direction in TrafficDirection}
     metered = (
         number for number in engine.view.members("numbers", METER).values() if isinstance(number, Number)
     )

@@ -130,7 +130,7 @@ class WithoutStore(Part):
             has_gossip=self._has_gossip,
             is_cluster=bool(self._notes.members),
             silent={
-                name: each.silent_since for name, each in self._notes.hosts.items() if self._is_silent(name)
+                name: host.silent_since for name, host in self._notes.hosts.items() if self._is_silent(name)
             },
             records=records,
             unknown_groups=tuple(id for id in groups if keys.group(id) not in records),

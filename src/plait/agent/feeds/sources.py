@@ -117,7 +117,7 @@ class ExternalSource(Source):
         known = {
             (physical_of(on), network.id) for network in self._view.all(Network) for on in network.segments
         }
-        networks = {each.partition("/")[::2] for each in self.index()} if self.is_read else known
+        networks = {entry.partition("/")[::2] for entry in self.index()} if self.is_read else known
         return sorted({network for physical, network in networks if physical in physicals})
 
 

@@ -168,8 +168,8 @@ class UnheardHosts(Part):
         while True:
             members = (await self._inspect())["members"]
             known = {host.name for host in self._leased() if host.public_key}
-            heard = {member["name"] for member in members if member["state"] != "dead"}
-            self._unheard.sent(known - heard - {view.host} if members else ())
+            alive = {member["name"] for member in members if member["state"] != "dead"}
+            self._unheard.sent(known - alive - {view.host} if members else ())
             silent = sorted(self._unheard.silent)
             faults.replace("gossip", (faults.problem(self._fault, peer=host) for host in silent))
             await asyncio.sleep(GOSSIP_ROUND_S)

@@ -59,7 +59,7 @@ class PublishedListeners(Part):
     async def check(self, now: float) -> None:
         """Read the listeners once. `now` is in monotonic seconds."""
         ports = dict(self._containers())
-        self._started_at = {each: self._started_at.get(each, now) for each in ports}
+        self._started_at = {port: self._started_at.get(port, now) for port in ports}
         published = self._publications_of(ports)
         by_container = await asyncio.to_thread(_read_listeners, published) if published else {}
         problems, has_listened = {}, set()
@@ -120,7 +120,7 @@ def _match_listeners(
         if listener.address in inside or listener.address in everywhere
     }
     ranges = (range(first, first + RANGE_PORTS) for first in (targets if served else ()))
-    served = served.union(*(each for each in ranges if targets.issuperset(each)))
+    served = served.union(*(numbers for numbers in ranges if targets.issuperset(numbers)))
     return ((publication, publication.target_port in served) for publication in published)
 
 

@@ -47,9 +47,11 @@ class HealthPorts(Part):
         """Open the wanted ports and close the others. Return whether all are open."""
         view, faults = self._engine.view, []
         wanted = {
-            (each.orchestration.health_port, each.id): each.name
-            for each in view.all(Service)
-            if each.orchestration and each.orchestration.health_port and Lens(view).takes_part(each.network)
+            (service.orchestration.health_port, service.id): service.name
+            for service in view.all(Service)
+            if service.orchestration
+            and service.orchestration.health_port
+            and Lens(view).takes_part(service.network)
         }
         for key in self._servers.keys() - wanted.keys():
             self._servers.pop(key).close()
@@ -66,7 +68,9 @@ class HealthPorts(Part):
     async def _respond(self, id: str, request: HttpRequest) -> HttpResponse:
         lens, count = Lens(self._engine.view), 0
         if (service := lens.service(id)) is not None:
-            count = sum(is_here(lens, service, each) for each in taking_of(lens, service, lens.backends(id)))
+            count = sum(
+                is_here(lens, service, backend) for backend in taking_of(lens, service, lens.backends(id))
+            )
         body = msgspec.json.encode({"localEndpoints": count})
         weight = "X-Load-Balancing-Endpoint-Weight", str(count)
         return HttpResponse(200 if count else 503, body, "application/json", (weight,))

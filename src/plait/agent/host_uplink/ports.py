@@ -71,7 +71,7 @@ class HeldPorts:
             if code == errno.EADDRINUSE:
                 contested[_key(port)] = None
         if contested.keys() != self._free_since.keys():
-            (self._state_dir / _CONTESTED).write_text("".join(f"{each}\n" for each in sorted(contested)))
+            (self._state_dir / _CONTESTED).write_text("".join(f"{key}\n" for key in sorted(contested)))
         self.held, self.refused, self._free_since = held, refused, contested
 
     def refusal(self, listeners: Iterable[Listener], engine: str | None = None) -> Refusal | None:

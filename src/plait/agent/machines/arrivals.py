@@ -90,7 +90,7 @@ class Arrivals(DevicePart):
                 if isinstance(event, Full):
                     records.update(event.items)
                 elif isinstance(event, Changes):
-                    records.update((each.key, each.value) for each in event.changes)
+                    records.update((change.key, change.value) for change in event.changes)
                 for key, value in records.items():
                     self._migrating.pop(id := key.removeprefix(prefix), None)
                     if value is not None:
@@ -135,7 +135,9 @@ class Arrivals(DevicePart):
 
     def _expect(self, ports: Mapping[str, Port | None]) -> None:
         changes = (Change(Arrival, id, port and Arrival(port)) for id, port in ports.items())
-        self._engine.change(each for each in changes if self._engine.view.get(Arrival, each.id) != each.value)
+        self._engine.change(
+            change for change in changes if self._engine.view.get(Arrival, change.id) != change.value
+        )
 
     async def _settle(self, id: str) -> Fault | None:
         """Move a port if that is due. Raises IntentError, Invalid, StoreError."""

@@ -84,7 +84,7 @@ def _is_of_machine(port: Port, interface: Interface) -> bool:
 
 
 def _faults(view: View, port: Port, tap: Interface) -> Iterator[Fault]:
-    if port.security and tap.attached_mac not in (None, port.mac, *(each.mac for each in port.address_pairs)):
+    if port.security and tap.attached_mac not in (None, port.mac, *(pair.mac for pair in port.address_pairs)):
         yield fault_kinds.TAP_MAC(id=port.id, port=port.name, mac=port.mac, found=tap.attached_mac)
     network = view.get(Network, port.network)
     if network and network.mtu_bytes and (carried := view.mtu_bytes(network)) and carried < network.mtu_bytes:

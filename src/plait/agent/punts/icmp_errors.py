@@ -122,7 +122,7 @@ def _is_for_all(view: View, about: Offender, gateway: RouterInterface) -> bool:
     if gateway.version == 6:
         return False
     destination = int.from_bytes(about.destination, "big")
-    prefixes = (each.prefix for each in view.topology.answers_for(gateway.router))
+    prefixes = (interface.prefix for interface in view.topology.answers_for(gateway.router))
     return any(_last_address(prefix) == destination for prefix in prefixes if ":" not in prefix)
 
 

@@ -98,8 +98,8 @@ def _to_a_backend(view: View, punted: Punted, publication: Publication) -> Onwar
     zone = view.get(Number, f"{SHARED_ZONE}/published/{publication.network}")
     if number is None or zone is None:
         return None
-    way = NETWORK.set(punted.vni) + SERVICE.set(number.number) + _with_mtu(punted.frame)
-    return Onward(punted.frame, way + ct(zone=zone.number, table=Table.ENTER_BACKEND))
+    actions = NETWORK.set(punted.vni) + SERVICE.set(number.number) + _with_mtu(punted.frame)
+    return Onward(punted.frame, actions + ct(zone=zone.number, table=Table.ENTER_BACKEND))
 
 
 def _with_mtu(frame: bytes) -> bytes:
@@ -118,21 +118,21 @@ def note_mtu(punted: Punted) -> Onward:
     """
     # 16 bits hold the size of every IPv6 packet but a jumbogram.
     noted = ICMP_MTU.set(HAS_ICMP_MTU | min(reported_mtu_bytes(punted.frame), 0xFFFF))
-    way = NETWORK.set(punted.vni)
+    actions = NETWORK.set(punted.vni)
     if punted.table != Table.EXIT:
-        return Onward(punted.frame, noted + way + resubmit(punted.table))
-    way += ROUTER.set(punted.router)
+        return Onward(punted.frame, noted + actions + resubmit(punted.table))
+    actions += ROUTER.set(punted.router)
     if punted.ofport > LAST_PORT:
-        return Onward(punted.frame, noted + way + FROM_TUNNEL.set(1) + resubmit(punted.table))
-    way += NAT_ZONE.set(nat_zone(punted.ofport))
-    return Onward(punted.frame, noted + way + resubmit(punted.table), in_port=punted.ofport)
+        return Onward(punted.frame, noted + actions + FROM_TUNNEL.set(1) + resubmit(punted.table))
+    actions += NAT_ZONE.set(nat_zone(punted.ofport))
+    return Onward(punted.frame, noted + actions + resubmit(punted.table), in_port=punted.ofport)
 
 
 def restore_mtu(punted: Punted) -> Onward:
     """Write the MTU back into the error, and send it on to its receiver. Raises MalformedMessage."""
-    way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
-    way += NEXT_HOP_V6.set(punted.next_hop_v6) + OUT_PORT.set(punted.out_port)
-    return Onward(with_mtu(punted.frame, punted.icmp_mtu_bytes), way + resubmit(punted.table))
+    actions = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+    actions += NEXT_HOP_V6.set(punted.next_hop_v6) + OUT_PORT.set(punted.out_port)
+    return Onward(with_mtu(punted.frame, punted.icmp_mtu_bytes), actions + resubmit(punted.table))
 
 
 class Pings:
@@ -169,14 +169,14 @@ class Pings:
             zone=zone.number,
             table=Table.LEAVE,
         )
-        way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
-        return Onward(with_identifier(punted.frame, other), way + translated)
+        actions = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+        return Onward(with_identifier(punted.frame, other), actions + translated)
 
     def number_back(self, punted: Punted) -> Onward:
         """An answer, with the number that was asked with. Raises MalformedMessage."""
         frame = with_identifier(punted.frame, punted.ct_mark & 0xFFFF)
-        way = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
-        return Onward(frame, way + resubmit(Table.ENTER_BACKEND))
+        actions = NETWORK.set(punted.vni) + ROUTER.set(punted.router)
+        return Onward(frame, actions + resubmit(Table.ENTER_BACKEND))
 
     def answer_large(self, punted: Punted) -> tuple[bytes, ...]:
         """Return the answer to a ping, in as many fragments as it takes. Raises MalformedMessage."""

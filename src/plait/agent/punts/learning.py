@@ -193,9 +193,9 @@ class Learning(Part):
         if port is None or former is None or self._learned_at(id):
             return
         learned = tuple(
-            (each, mac)
-            for each in former.learned
-            if self._may_have(port, each, mac := dict(former.macs).get(each, port.mac))
+            (address, mac)
+            for address in former.learned
+            if self._may_have(port, address, mac := dict(former.macs).get(address, port.mac))
         )
         if learned:
             yield _change(id, learned)

@@ -116,7 +116,7 @@ class Memberships(Part):
         interfaces = Lens(self._engine.view).multicast_interfaces(endpoint.network)
         if not interfaces:
             return
-        first = min(interfaces, key=lambda each: each.version)
+        first = min(interfaces, key=lambda interface: interface.version)
         mac = bytes.fromhex(first.mac.replace(":", ""))
         source = packed(first.address) if first.version == 4 else bytes(4)
         await self._switch.put_out(igmp_query(mac, source, self._interval_s), output(endpoint.ofport))

@@ -74,5 +74,5 @@ class Fragments:
         if punted.table == Table.BACKEND:
             # As the endpoint sent it.
             return Onward(punted.frame, LINK.set(link) + resubmit(Table.CLASSIFY), punted.ofport)
-        way = NETWORK.set(punted.vni) + LINK.set(link) + resubmit(Table.ENTER)
-        return Onward(punted.frame, way)
+        actions = NETWORK.set(punted.vni) + LINK.set(link) + resubmit(Table.ENTER)
+        return Onward(punted.frame, actions)

@@ -193,7 +193,7 @@ def _router_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     external = None if gateway is None else lens.network(gateway.network)
     if gateway is None or external is None or gateway.mac is None or not answers(lens, gateway, external):
         return
-    yield from (AddressBinding(external.id, each.address, gateway.mac) for each in gateway.addresses)
+    yield from (AddressBinding(external.id, assigned.address, gateway.mac) for assigned in gateway.addresses)
 
 
 _OWNERS = {

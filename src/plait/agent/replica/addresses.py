@@ -144,7 +144,7 @@ class HeldAddresses:
         async def make(failed: Failed) -> Plan[None]:
             await draft.choose_again(failed, searches)
             view = await load(self._replica, subnet.project, subnet.network)
-            await searches.begin(each for each in view.subnets if each.id == subnet.id)
+            await searches.begin(known for known in view.subnets if known.id == subnet.id)
             records, pairs = {}, [pair.prefix for _, pair in view.pairs]
             for fixed in await draft.addresses(view, searches, addresses.mac_of(subnet.id), pairs):
                 records[keys.address(subnet.id, fixed.address)] = spares.owner(self._host)

@@ -216,14 +216,16 @@ class ReplicaRecords(MemoryStore):
         """Reads are answered at once, and there are no leases."""
 
     def _restore(self, entries: Mapping[str, bytes]) -> None:
-        def of(kind: str) -> Records:
+        def section(kind: str) -> Records:
             return {key.removeprefix(kind): value for key, value in entries.items() if key.startswith(kind)}
 
-        self.stored, self._notes = {prefix: {} for prefix in of(_PREFIX)}, of(_NOTE)
-        for key, value in of(_STORED).items():
+        self.stored, self._notes = {prefix: {} for prefix in section(_PREFIX)}, section(_NOTE)
+        for key, value in section(_STORED).items():
             self.stored[self.prefix_of(key)][key] = value
-        self.pending = {key: msgspec.json.decode(value, type=Pending) for key, value in of(_PENDING).items()}
-        self._update({*of(_STORED), *self.pending}, ())
+        self.pending = {
+            key: msgspec.json.decode(value, type=Pending) for key, value in section(_PENDING).items()
+        }
+        self._update({*section(_STORED), *self.pending}, ())
 
     def _set_pending(self, key: str, pending: Pending | None) -> tuple[str, bytes | None]:
         _set_or_remove(self.pending, key, pending)

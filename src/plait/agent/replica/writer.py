@@ -72,28 +72,28 @@ class Writer:
         """Write all changes that are pending now. Raises StoreError."""
         self.problems, pending = [], dict(self._records.pending)
 
-        def of(kind: type[Entity], *, removed: bool) -> dict[str, Pending]:
+        def pending_of(kind: type[Entity], *, removed: bool) -> dict[str, Pending]:
             return {k: p for k, p in pending.items() if type_at(k) is kind and (p.value is None) == removed}
 
         async def take(step: Callable[[str, Pending], Awaitable[None]], key: str) -> None:
             with self._refusal_noted():
                 await step(key, pending[key])
 
-        ports = of(Port, removed=False)
+        ports = pending_of(Port, removed=False)
         steps = (
-            (self._write_network, of(DockerNetwork, removed=False), 1),
-            (self._retire_port, of(Port, removed=True), _PORTS_TOGETHER),
+            (self._write_network, pending_of(DockerNetwork, removed=False), 1),
+            (self._retire_port, pending_of(Port, removed=True), _PORTS_TOGETHER),
             (self._write_port, ports, 1 if any(map(self._frees_name, ports)) else _PORTS_TOGETHER),
-            (self._delete_port, of(Port, removed=True), _PORTS_TOGETHER),
-            (self._delete_network, of(DockerNetwork, removed=True), 1),
+            (self._delete_port, pending_of(Port, removed=True), _PORTS_TOGETHER),
+            (self._delete_network, pending_of(DockerNetwork, removed=True), 1),
         )
-        await self._write_publications(of(Publication, removed=True))
+        await self._write_publications(pending_of(Publication, removed=True))
         for step, changes, together in steps:
             await in_flight(changes, partial(take, step), at_once=min(together, len(changes)))
         for docker in tuple(self._untidy):
             with self._refusal_noted():
                 await self._tidy(docker)
-        await self._write_publications(of(Publication, removed=False))
+        await self._write_publications(pending_of(Publication, removed=False))
         self._records.settle({key: change for key, change in pending.items() if self._is_obsolete(key)})
 
     @contextmanager

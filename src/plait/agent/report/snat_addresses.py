@@ -133,12 +133,12 @@ class SnatAddresses(Part):
         """Return the addresses of a network that this host must not use for SNAT."""
         now, view = monotonic(), self._engine.view
         self._foreign = {
-            each: found_at for each, found_at in self._foreign.items() if now - found_at < AGAIN_S
+            withheld: found_at for withheld, found_at in self._foreign.items() if now - found_at < AGAIN_S
         }
         for conflict in self._conflicts:
             if _is_of_snat_address(view, conflict) and len(self._foreign) < MAX_CONFLICTS:
                 self._foreign.setdefault(conflict, now)
-        return {each.address for each in self._foreign if each.network == network}
+        return {withheld.address for withheld in self._foreign if withheld.network == network}
 
     async def _release_claims(self, host: str, problems: list[str]) -> None:
         try:
@@ -155,7 +155,7 @@ class SnatAddresses(Part):
         view = self._engine.view
         uplinks = view.get(Uplinks, "")
         published = {network for network, _, _ in published_here(view, by_floating=False)}
-        for network in sorted(view.all(Network), key=lambda each: each.id):
+        for network in sorted(view.all(Network), key=lambda network: network.id):
             if uplinks is None or uplinks.to(network) is None:
                 continue
             routers = view.members("gateways to", network.id).values()
@@ -176,7 +176,7 @@ class SnatAddresses(Part):
 def _conflicts(view: View) -> list[WithheldAddress]:
     return sorted(
         (withheld for withheld in view.all(WithheldAddress) if withheld.holder is not None),
-        key=lambda each: each.id,
+        key=lambda withheld: withheld.id,
     )
 
 

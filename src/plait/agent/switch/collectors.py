@@ -59,11 +59,11 @@ class Collectors:
     @property
     def udp_ports(self) -> set[int]:
         """The switch listens at each UDP port that it sends to."""
-        return {each.port for each in self.wanted if each.port}
+        return {collector.port for collector in self.wanted if collector.port}
 
     def leave_to_others(self, taken: Collection[int]) -> None:
         """Refuse the collectors whose UDP port is another program's."""
-        self._refuse([each for each in self.wanted if each.port in taken], _COLLECTOR_TAKEN)
+        self._refuse([collector for collector in self.wanted if collector.port in taken], _COLLECTOR_TAKEN)
 
     async def clear_gre(self, vswitch: Vswitch) -> None:
         """Remove all ports that take GRE, so that the one for networks will be the first."""
@@ -80,17 +80,20 @@ class Collectors:
                 self._refuse([collector], (port and port.error) or "the switch does not create its tunnel")
         # ovs-vswitchd would try the others again without a pause.
         await vswitch.make_collectors(self.wanted)
-        numbers = sorted((each, ports[each.id].ofport or 0) for each in self.wanted)
+        numbers = sorted((collector, ports[collector.id].ofport or 0) for collector in self.wanted)
         return Change(CollectorPorts, "", CollectorPorts(tuple(numbers)) if numbers else None)
 
     @property
     def problems(self) -> list[str]:
         """A line for each collector that gets no copies from this host."""
-        return [f"no copies for collector {each.url}: {why}" for each, why in sorted(self.refused.items())]
+        return [
+            f"no copies for collector {collector.url}: {why}"
+            for collector, why in sorted(self.refused.items())
+        ]
 
     @property
     def _by_erspan(self) -> list[Collector]:
-        return [each for each in self.wanted if each.encapsulation is Encapsulation.ERSPAN]
+        return [collector for collector in self.wanted if collector.encapsulation is Encapsulation.ERSPAN]
 
     def _refuse(self, some: Iterable[Collector], reason: str) -> None:
         self.refused |= dict.fromkeys(some, reason)

@@ -293,8 +293,8 @@ class SwitchDatabase(Part):
             Message.quoting(problems[physical], after=f"no uplink to {physical!r}: ")
             for physical in sorted(problems)
         ]
-        for each in wrong:
-            log.warning("physical network can't be reached from here", reason=each)
+        for message in wrong:
+            log.warning("physical network can't be reached from here", reason=message)
         self._engine.components.set("uplinks", Message.joined(wrong) or "ok")
 
     async def _report_ports(self, change: SwitchChange) -> None:
@@ -351,7 +351,9 @@ class SwitchDatabase(Part):
 
     def _judge_again(self, problems: Iterable[InterfaceProblem]) -> None:
         """Re-evaluate the ports whose problems begin or end, because the view shows neither."""
-        self._engine.notify_watchers({Key("port", each.port_id) for each in problems if each.port_id})
+        self._engine.notify_watchers(
+            {Key("port", problem.port_id) for problem in problems if problem.port_id}
+        )
 
     def _judge_namesakes(self, iface_ids: Iterable[str]) -> None:
         """Re-evaluate the ports that share the name of an interface that was added or removed."""

@@ -148,7 +148,7 @@ class SwitchSockets(UnderlayPart):
             await self._wake.wait()
             await asyncio.sleep(SOCKETS_DELAY_S)
             self._wake.clear()
-            wanted = {device: program for each in self.filters for device, program in each().items()}
+            wanted = {device: program for source in self.filters for device, program in source().items()}
             if wanted != filters:
                 known, filters = frozenset(), wanted
             try:

@@ -184,8 +184,8 @@ class FlowProgramming(Part):
     ) -> Touched:
         """Put the scaffold into an empty switch, and postpone the flows that can wait."""
         refusals = await carry_out(connection, [PutMeter(SCAFFOLD_METER)])
-        refusals = refusals or await carry_out(connection, [PutFlow(each, COOKIE_MARK) for each in SCAFFOLD])
-        scaffold = [ActualFlow(each.key, each.instructions, COOKIE_MARK) for each in SCAFFOLD]
+        refusals = refusals or await carry_out(connection, [PutFlow(flow, COOKIE_MARK) for flow in SCAFFOLD])
+        scaffold = [ActualFlow(flow.key, flow.instructions, COOKIE_MARK) for flow in SCAFFOLD]
         dumped = partial(self._engine.switch.dumped, scaffold, groups, [*meters, SCAFFOLD_METER])
         return dumped() if refusals else dumped(can_wait=can_wait(self._engine.view))
 
@@ -199,7 +199,7 @@ class FlowProgramming(Part):
                 packet for part in self._parts.of(ConnectionPart) for packet in part.answerable()
             ]:
                 await connection.packet_out(question.frame, question.actions, question.in_port)
-            if self._engine.switch.in_step(each.key for each in SCAFFOLD):
+            if self._engine.switch.in_step(flow.key for flow in SCAFFOLD):
                 self._notify_confirmed()
             return
         for index, reason in list(reasons.items())[:SHOWN]:
@@ -291,7 +291,7 @@ def actual(stats: FlowStats) -> ActualFlow:
 def unlearned(flows: list[ActualFlow]) -> list[ActualFlow]:
     """Return the flows without those that the switch has added itself (`apps/affinity.py`)."""
     learned = Table.AFFINITY.value
-    return [each for each in flows if each.key[0] != learned]
+    return [flow for flow in flows if flow.key[0] != learned]
 
 
 async def groups_and_meters(connection: OpenFlowConnection) -> tuple[list[Group], list[Meter]]:

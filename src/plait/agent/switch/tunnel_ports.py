@@ -159,7 +159,9 @@ class TunnelPorts(DevicePart):
         """Return the tunnels that another bridge or program of this host uses, and which one."""
         rivals = vswitch.rival_tunnels(self._address)
         refused = {
-            each: f"bridge {rivals[each]!r} has such tunnels, too" for each in wanted if each in rivals
+            tunnel: f"bridge {rivals[tunnel]!r} has such tunnels, too"
+            for tunnel in wanted
+            if tunnel in rivals
         }
         if self._udp is None:
             return refused
@@ -184,15 +186,21 @@ class TunnelPorts(DevicePart):
         arrival = self._receiving_ports(ofports)
         if arrival != self._arrival:
             self._arrival = arrival
-            log.info("tunnels arrive", **{f"{each}_port": port for each, port in arrival.items() if port})
+            log.info(
+                "tunnels arrive", **{f"{transport}_port": port for transport, port in arrival.items() if port}
+            )
             self._on_arrival(arrival)
-        own_tunnels = {Tunnel(*each) for each in arrival.items()}
+        own_tunnels = {Tunnel(transport, port) for transport, port in arrival.items()}
         others = {**dict.fromkeys(self._refused, 0), **ofports}
         tunnels = Tunnels(
             tuple(
-                sorted((each.transport, ofport) for each, ofport in ofports.items() if each in own_tunnels)
+                sorted(
+                    (tunnel.transport, ofport) for tunnel, ofport in ofports.items() if tunnel in own_tunnels
+                )
             ),
-            tuple(sorted((*each, ofport) for each, ofport in others.items() if each not in own_tunnels)),
+            tuple(
+                sorted((*tunnel, ofport) for tunnel, ofport in others.items() if tunnel not in own_tunnels)
+            ),
         )
         return [Change(Tunnels, "", tunnels)]
 

@@ -107,7 +107,9 @@ class UnderlayNeighbours(UnderlayPart):
         hosts = (view.get(LiveHost, key.id) for key in dirty if key.kind == "host")
         learned = (view.get(RemotePrefix, key.id) for key in dirty if key.kind == "remote prefix")
         # Many prefixes are behind one router.
-        routers = {router.vtep for each in learned if each is not None for router in each.via} - self._routers
+        routers = {
+            router.vtep for prefix in learned if prefix is not None for router in prefix.via
+        } - self._routers
         self._routers |= routers
         unresolved = {host.vtep for host in hosts if host is not None} | routers
         if any(key.kind in ("tunnels", "collector ports") for key in dirty):
