@@ -199,7 +199,7 @@ class Manager:
 
 def _preferred_endpoint(endpoints: list[str]) -> str:
     """Return the endpoint for a host that can't choose: IPv4 before IPv6, and public before private."""
-    return min(endpoints, key=lambda each: (each.startswith("["), not is_public(endpoint(each)[0])))
+    return min(endpoints, key=lambda server: (server.startswith("["), not is_public(endpoint(server)[0])))
 
 
 def _client_name(writer: asyncio.StreamWriter) -> str:

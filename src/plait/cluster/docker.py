@@ -55,7 +55,7 @@ class Configuration:
         elif before == former.dns:
             record = with_resolver(former.before, others)
         else:  # The operator has edited the list, whose order then stays.
-            record, others = None, sorted(others, key=lambda each: each == former.first)
+            record, others = None, sorted(others, key=lambda server: server == former.first)
         wanted = [*RESOLVERS, *others] if record is None else record.dns
         if wanted == before:
             return False

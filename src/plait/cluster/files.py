@@ -186,7 +186,10 @@ class Files:
         """Return the CA whose key this manager has, which during a rotation may not be the first."""
         both = self.authority.read()
         known = [certificate.encode() for certificate in split_bundle(both.certificate.decode())]
-        return Identity(next((each for each in known if is_key_of(both.key, each)), known[0]), both.key)
+        return Identity(
+            next((certificate for certificate in known if is_key_of(both.key, certificate)), known[0]),
+            both.key,
+        )
 
     def check_room(self) -> None:
         """Raise OSError if the files could not be written. The check leaves no file behind."""

@@ -57,7 +57,7 @@ async def choose(files: Files, managers: Sequence[Sequence[str]], *, trusted: st
     async def one_of(endpoints: Sequence[str]) -> str:
         if len(endpoints) == 1:
             return endpoints[0]
-        addresses, port = [endpoint(each)[0] for each in endpoints], endpoint(endpoints[0])[1]
+        addresses, port = [endpoint(server)[0] for server in endpoints], endpoint(endpoints[0])[1]
         present = (address for address in options.managers(files) if address in addresses)
         guess = next(present, None) or (candidates(addresses) or addresses)[-1]
         return endpoint_text(await answering(files, endpoints, trusted=trusted) or guess, port)
@@ -70,7 +70,7 @@ async def answering(files: Files, endpoints: Sequence[str], *, trusted: str = ""
 
     `trusted`: other CAs than this host's. In TLS 1.3, that works even if etcd refuses this host.
     """
-    addresses, port = [endpoint(each)[0] for each in endpoints], endpoint(endpoints[0])[1]
+    addresses, port = [endpoint(server)[0] for server in endpoints], endpoint(endpoints[0])[1]
     context = ssl.create_default_context(cadata=trusted or files.authorities.read_text())
     with suppress(OSError, ValueError):
         load_key_pair(context, files.host.certificate, files.host.key)

@@ -115,7 +115,7 @@ class Reports:
             if size_bytes <= _LARGEST_BYTES and (due := report.writes(items)):
                 read.update(report)
                 writes += due
-                size_bytes += sum(len(each.value) for each in due if isinstance(each, Put))
+                size_bytes += sum(len(write.value) for write in due if isinstance(write, Put))
         if not writes:
             return True
         unchanged = [KeyAt(key, items[key].revision if key in items else ABSENT) for key in read]

@@ -44,7 +44,7 @@ from plait.tasks import closed_after
 async def follow_recovery(files: Files) -> None:
     """Follow the known manager with the highest term, if that is higher than this host's."""
     answers = await joining.greet_managers(files)
-    address = max(sorted(answers), key=lambda each: answers[each].recovery.term, default=None)
+    address = max(sorted(answers), key=lambda manager: answers[manager].recovery.term, default=None)
     if address is None or answers[address].recovery.term <= files.recovery().term:
         return
     if not await _votes_with(files, address):

@@ -122,8 +122,12 @@ class _IngressCheck:
         host = next((host for host in stored.hosts.values() if entering.address in host.addresses), None)
         if uplink is not None and host is not None:
             return await self._by_host_uplink(uplink, host.name)
-        routed = (each for each in stored.publications.values() if each.routed_from)
-        if uplink is not None and stored.hosts and any(entering.address in each.listen for each in routed):
+        routed = (publication for publication in stored.publications.values() if publication.routed_from)
+        if (
+            uplink is not None
+            and stored.hosts
+            and any(entering.address in publication.listen for publication in routed)
+        ):
             # The provider's routes choose the host, and all hosts treat the connection alike.
             return await self._by_host_uplink(uplink, min(stored.hosts))
         for id in externals:
@@ -217,7 +221,7 @@ class _IngressCheck:
         ) is None:
             return f"nothing is published at {asked} of host {host!r}: the host itself gets it"
         clients = publication.routed_from
-        if clients and not any(span(each).covers(span(entering.client)) for each in clients):
+        if clients and not any(span(prefix).covers(span(entering.client)) for prefix in clients):
             return f"published port {publication.name!r} admits only {', '.join(clients)}"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if publication.service is not None:
