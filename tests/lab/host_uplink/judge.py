@@ -55,7 +55,7 @@ class Container:
 
 
 def with_stanza(project: dict) -> dict:
-    """Return the project with the stanza of docs/how-to/docker.md in each network that names no driver."""
+    """Return the project with the stanza of docs/how-to/compose.md in each network that names no driver."""
     changed = deepcopy(project)
     for key, network in changed["networks"].items():
         if network.get("driver") == "bridge":
