@@ -286,6 +286,36 @@ async def test_a_device_exchanged_for_one_of_the_same_name_carries_packets(
         await following
 
 
+@pytest.mark.skipif(DATAPATH == KERNEL, reason="the kernel's datapath replaces the port by itself")
+async def test_an_exchanged_device_is_opened_only_when_it_is_up(switch: Any, vswitch: Vswitch) -> None:
+    """The switch would take a device down again that is set up while the switch opens it."""
+
+    def opened(device: str) -> str:
+        return switch.vsctl("--if-exists", "get", "port", device, "external_ids:plait-ifindex").strip()
+
+    async def wait_opened(device: str, *, other_than: str = "") -> str:
+        await asyncio.to_thread(wait_for, lambda: opened(device) not in ("", '"0"', other_than), device)
+        return opened(device)
+
+    switch.add_veths("va", "vb")
+    following = asyncio.create_task(follow(vswitch.changes()))
+    await vswitch.plug([PlugRequest("a", "va", 1400), PlugRequest("b", "vb", 1400)])
+    first = {device: await wait_opened(device) for device in ("va", "vb")}
+    row = switch.vsctl("get", "interface", "va", "_uuid")
+
+    for device in ("va", "vb"):
+        switch.ip("link", "del", device)
+        switch.add_veths(device)
+    switch.ip("link", "set", "vb", "up")
+    await wait_opened("vb", other_than=first["vb"])
+    assert switch.vsctl("--if-exists", "get", "interface", "va", "_uuid") == row
+
+    switch.ip("link", "set", "va", "up")
+    await wait_opened("va", other_than=first["va"])
+    await vswitch.close()
+    await following
+
+
 async def test_links_tell_mtu_and_carrier(switch: Any, vswitch: Vswitch) -> None:
     switch.add_veths("va")
     changes = vswitch.changes()

@@ -256,6 +256,7 @@ class SwitchIndex:
             error=None if (error := optional(row.get("error"))) is None else str(error),
             mtu_bytes=_int(row.get("mtu")),
             mtu_request=_int(row.get("mtu_request")),
+            is_admin_up=states[0] == "up",
             is_up=states == ("up", "up"),
             ifindex=_int(row.get("ifindex")),
             recorded_ifindex=_recorded_ifindex(None if port is None else self._ports.get(port)),

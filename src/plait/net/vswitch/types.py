@@ -262,7 +262,9 @@ class Interface:
     error: str | None = None
     mtu_bytes: int | None = None
     mtu_request: int | None = None
+    is_admin_up: bool = False
     is_up: bool = False
+    """Whether it is administratively up, and has a carrier."""
     ifindex: int | None = None
     recorded_ifindex: int | None = None
     vlan: int | None = None
