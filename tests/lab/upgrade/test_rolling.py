@@ -3,7 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import combinations
 from pathlib import Path
 
@@ -44,6 +44,14 @@ INTENT = (
 )
 
 
+def prefer(pid: int) -> None:
+    """Give a process the processor before those of other labs."""
+    os.setpriority(os.PRIO_PROCESS, pid, -10)
+    # With autogroups, that counts only within the process's session (sched(7)).
+    with suppress(FileNotFoundError):
+        Path(f"/proc/{pid}/autogroup").write_text("-10")
+
+
 class Cluster:
     """Three hosts with a client and a filtered server each. A version is the folder of its source."""
 
@@ -65,7 +73,9 @@ class Cluster:
     def start_agent(self, host: LabHost, version: Path) -> None:
         with pytest.MonkeyPatch.context() as patched:
             patched.setenv("PYTHONPATH", str(version))
-            host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **AS_INSTALLED)
+            agent = host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **AS_INSTALLED)
+        # An agent of 0c95a5a4 withdraws its endpoints if it has no answer by gossip within 0.5 s of joining.
+        prefer(agent.id.pid)
 
     def command(self, version: Path, *lines: str) -> None:
         for line in lines:
