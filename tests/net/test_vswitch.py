@@ -7,9 +7,11 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
+from tests.support.tiers import sized
 
 from plait.model.entities import Transport
 from plait.model.tunnels import Tunnel
+from plait.net import links
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import has_kernel_datapath
 from plait.net.stream import Unreachable
@@ -314,6 +316,22 @@ async def test_an_exchanged_device_is_opened_only_when_it_is_up(switch: Any, vsw
     await wait_opened("va", other_than=first["va"])
     await vswitch.close()
     await following
+
+
+@pytest.mark.usefixtures("vswitch")
+async def test_a_new_link_stays_up_when_the_switch_has_its_port_already(switch: Any) -> None:
+    """As after a reboot. The switch took about 3 links in 100 down again as it opened them."""
+    for _ in range(sized(150, quick=10)):
+        switch.vsctl("add-port", "br-int", "va")
+        wait_for(lambda: "No such" in switch.vsctl("get", "interface", "va", "error"), "the error")
+        with switch.inside():
+            links.make_veth("va", "vap", alias="test", offload=True)
+        wait_for(lambda: switch.vsctl("get", "interface", "va", "error").strip() == "[]", "the opening")
+        with switch.inside():
+            assert links.state("va").is_up
+        switch.vsctl("del-port", "br-int", "va")
+        wait_for(lambda: " va " not in switch.appctl("dpif/show"), "the closing")
+        switch.ip("link", "del", "va")
 
 
 async def test_links_tell_mtu_and_carrier(switch: Any, vswitch: Vswitch) -> None:

@@ -117,7 +117,8 @@ def _join(place: Place) -> None:
     if inside(place.namespace, lambda: _has_device(INNER)):
         run("ip", "-n", place.namespace, "link", "del", INNER)
     inner = f"peer name {INNER} netns {place.namespace} address {SERVICES_MAC} mtu {SERVICES_MTU_BYTES}"
-    run("ip", "link", "add", *f"{place.device} mtu {SERVICES_MTU_BYTES} type veth {inner}".split())
+    # It is promiscuous for the reason in `links.veth_request`.
+    run("ip", "link", "add", *f"{place.device} mtu {SERVICES_MTU_BYTES} promisc on type veth {inner}".split())
 
 
 def _set_up(place: Place) -> None:

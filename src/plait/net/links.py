@@ -53,7 +53,7 @@ _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
 _IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 37, 46, 1
-_IFF_UP, _IFF_NOARP = 0x1, 0x80
+_IFF_UP, _IFF_NOARP, _IFF_PROMISC = 0x1, 0x80, 0x100
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
 _BY_KERNEL, _UNREACHABLE = 2, 7  # RTPROT_KERNEL, RTN_UNREACHABLE
@@ -147,10 +147,14 @@ def make_veth(
 
 
 def veth_request(device: str, peer: str, *, of_peer: bytes = b"") -> Request:
-    """Return the request for a new pair, which is down. `of_peer`: further attributes of that end."""
+    """Return the request for a new pair, which is down. `of_peer`: further attributes of that end.
+
+    `device` is promiscuous from the start. A userspace switch that has a port of that name opens it at once,
+    and would otherwise write back the flags that it first read, which can undo `up_request`.
+    """
     other = attribute(_VETH_INFO_PEER, _named(peer) + of_peer)
     kind = attribute(_IFLA_INFO_KIND, b"veth") + attribute(_IFLA_INFO_DATA, other)
-    return _RTM_NEWLINK, CREATE | EXCLUSIVELY, _named(device) + attribute(_IFLA_LINKINFO, kind)
+    return _RTM_NEWLINK, CREATE | EXCLUSIVELY, _named(device, _IFF_PROMISC) + attribute(_IFLA_LINKINFO, kind)
 
 
 def up_request(device: str, alias: str, mtu_bytes: int | None = None) -> Request:

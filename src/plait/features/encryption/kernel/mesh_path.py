@@ -214,7 +214,8 @@ def join(path: MeshPath, mtu_bytes: int) -> bool:
     is_new = not links.exists(path.link)
     if is_new:
         inner = f"peer name {_INNER} address {path.mac} netns {path.namespace} mtu {mtu_bytes}"
-        run("ip", "link", "add", *f"{path.link} mtu {mtu_bytes} type veth {inner}".split())
+        # It is promiscuous for the reason in `links.veth_request`.
+        run("ip", "link", "add", *f"{path.link} mtu {mtu_bytes} promisc on type veth {inner}".split())
         # The fast path needs this qdisc. A migrating host sends here before that begins, and a running device
         # drops packets while it gets a qdisc. Source: Linux, `qdisc_graft`.
         with suppress(NamespaceUnusable):
