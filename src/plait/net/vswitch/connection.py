@@ -383,9 +383,7 @@ class Vswitch:
             return  # the kernel removes a deleted device's port by itself, and ovs-vswitchd makes the new one
         ours = [self._index.interfaces[name] for name in sorted(names) if name in self._index.interfaces]
         await self._write(lambda: plan_records(ours))
-        # A new device has to be up first. The switch makes it promiscuous by writing back the flags that it
-        # read on opening it (`update_flags` in netdev-linux.c), which would undo an `ip link set up` between.
-        exchanged = [interface for interface in ours if interface.is_exchanged and interface.is_admin_up]
+        exchanged = [interface for interface in ours if interface.is_exchanged and interface.is_safe_to_open]
         if exchanged:
             await self._plug_anew(exchanged)
 

@@ -322,6 +322,15 @@ class Interface:
         return is_other and self.is_device and self.is_owned and self.is_attached
 
     @property
+    def is_safe_to_open(self) -> bool:
+        """Whether the userspace datapath can open the device without undoing its owner's `ip link set up`.
+
+        It makes a device promiscuous by writing back the flags that it first read (`update_flags` in
+        netdev-linux.c). Plait's links to the host are promiscuous already, but an endpoint's may not be.
+        """
+        return self.port_id is None or self.is_admin_up
+
+    @property
     def is_unrecorded(self) -> bool:
         """Whether our device is attached and its index not yet noted beside the port."""
         if self.is_gone:
