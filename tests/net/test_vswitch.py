@@ -320,7 +320,7 @@ async def test_an_exchanged_device_is_opened_only_when_it_is_up(switch: Any, vsw
 
 @pytest.mark.usefixtures("vswitch")
 async def test_a_new_link_stays_up_when_the_switch_has_its_port_already(switch: Any) -> None:
-    """As after a reboot. The switch took about 3 links in 100 down again as it opened them."""
+    """As after a reboot. The race hits about 3 links in 100, so only `--slow` finds it reliably."""
     for _ in range(sized(150, quick=10)):
         switch.vsctl("add-port", "br-int", "va")
         wait_for(lambda: "No such" in switch.vsctl("get", "interface", "va", "error"), "the error")
