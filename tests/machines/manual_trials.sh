@@ -91,6 +91,8 @@ the_manager_dies() {
     say "h1 loses its power"
     cut_power h1
     eventually h2 'plait status 2>&1 | grep -E "^h1 +dead"'
+    # Gossip is quicker than the agent's watch of the store, and until that breaks the time ends in "or earlier".
+    eventually h2 'plait status 2>&1 | grep "is unreachable since .* UTC$"'
     walk docs/how-to/troubleshooting.md '^## The store is unreachable'
     ! grep 'only h1 has' "$place/output" || fail "the status denies the copy that h2 has"
     walk docs/how-to/backup.md '^## Recover from a dead manager'

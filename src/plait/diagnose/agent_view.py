@@ -24,7 +24,8 @@ _HOSTS_SHOWN = 5
 class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     """The agent's answer to `CALL`. Times are in seconds since 1970.
 
-    `since`: when the agent lost the store; if not `is_since_exact`, it was down then, and this is its start.
+    `since`: when the agent lost the store. If not `is_since_exact`, it is the start of an agent that was down
+    then, or the present if the agent's watches have not noticed the loss yet.
     `silent`: hosts without a sign of life, and since when. `unknown_groups`: the security groups of other
     hosts' ports that `records` lack, by id.
     """

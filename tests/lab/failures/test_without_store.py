@@ -160,6 +160,23 @@ def test_answers_name_their_gaps_and_keep_their_times_through_a_restart(pair: La
 
 
 @pytest.mark.slow
+def test_the_start_of_an_outage_is_exact_only_if_the_agent_saw_it(pair: Lab) -> None:
+    h2 = pair.host("h2")
+
+    def headline() -> str:
+        return on_h2(pair, "status", 1).stdout.partition("\n")[0]
+
+    h2.kill_agent()
+    with cut_off(pair, "h2"):
+        h2.start_agent(**OPTIONS)
+        wait_until(headline, "the agent answers", timeout_s=PATIENCE_S)
+        assert headline().endswith("UTC or earlier")
+    wait_until(lambda: h2.ask("status")["components"]["store"] == "ok", "h2 reads", timeout_s=PATIENCE_S)
+    with cut_off(pair, "h2"):
+        wait_until(lambda: headline().endswith("UTC"), "h2 notices the outage", timeout_s=PATIENCE_S)
+
+
+@pytest.mark.slow
 def test_an_agent_that_starts_without_the_store_withdraws_a_host_that_died_meanwhile(pair: Lab) -> None:
     h2 = pair.host("h2")
     all_know_all(pair)
