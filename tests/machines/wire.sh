@@ -94,7 +94,10 @@ remove_wire() {
         stop_process $name
     done
     for name in wire far ${routers:-}; do
-        [ ! -e "/run/netns/$run-$name" ] || ip netns del "$run-$name"
+        [ -e "/run/netns/$run-$name" ] || continue
+        # A daemon outlives its namespace's name, and the laptop's wireguard-go would keep its socket from the next run.
+        ip netns pids "$run-$name" | xargs --no-run-if-empty kill 2>/dev/null || true
+        ip netns del "$run-$name"
     done
 }
 
