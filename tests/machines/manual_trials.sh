@@ -98,10 +98,13 @@ the_manager_dies() {
     walk docs/how-to/backup.md '^## Recover from a dead manager'
 }
 
+nothing_is_restarting() { on "$1" <<<'[ -z "$(docker ps -q --filter status=restarting)" ]'; }
+
 the_former_manager_returns() {
     boot h1
     eventually h1 'docker exec shop-db-1 sh -c :'
     TOKEN=$(token_of h2) walk docs/how-to/backup.md '^### If the lost manager returns'
+    within 90 "Docker has restarted the worker, which exits without Redis" nothing_is_restarting h2
     a_visitor_buys
     on_laptop 'wg-quick down ./ana.conf'
     OWN_VALUES='/group create/d' walk docs/how-to/devices.md '^## Add a device'
