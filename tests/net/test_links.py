@@ -69,6 +69,31 @@ def test_the_host_uplink_ignores_the_notices_of_a_container_s_link_and_no_others
         assert matters("sysctl", f"net.ipv6.conf.{device}.forwarding=1")
 
 
+def test_an_interface_is_set_up_again_only_where_it_differs():
+    def ip(command):
+        return run("ip", "-n", CONTAINER, *command.split())
+
+    end = links.End(mac="02:00:00:00:00:06", mtu_bytes=1400, addresses=("10.1.0.6/24", "fd00:1::6/64"))
+    inside(HOST, lambda: links.make_veth("p-again", "again", alias="test", namespace=CONTAINER))
+    links.set_up("again", end, namespace=CONTAINER)
+    # Setting a MAC flushes the neighbours, and replacing an address resets its lifetime.
+    ip("neighbour replace 10.1.0.1 lladdr 02:00:00:00:00:01 dev again nud stale")
+    for address in end.addresses:
+        ip(f"address change {address} dev again valid_lft 900 preferred_lft 900")
+
+    links.set_up("again", end, namespace=CONTAINER)
+
+    assert "10.1.0.1" in ip("neighbour show dev again")
+    assert ip("address show dev again scope global").count("dynamic") == len(end.addresses)
+
+    ip("link set again down mtu 1300 address 02:00:00:00:00:07")
+    ip("address flush dev again")
+
+    links.set_up("again", end, namespace=CONTAINER)
+
+    assert all(each in ip("address show dev again up") for each in (end.mac, "mtu 1400", *end.addresses))
+
+
 def test_a_link_to_the_kernel_s_datapath_keeps_its_offloads() -> None:
     inside(
         HOST, lambda: links.make_veth("p-kernel", "kernel", alias="test", namespace=CONTAINER, offload=True)

@@ -428,7 +428,9 @@ def set_up(
     is_preferred: bool = False,
     metric: int = 0,
 ) -> None:
-    """Configure an endpoint's interface and bring it up; parts that are configured already are no error.
+    """Configure an endpoint's interface and bring it up. A MAC or address that it has is left alone.
+
+    The kernel would announce them again, which costs the userspace datapath's tunnels packets.
 
     If another interface already has a route to the same prefix, it keeps it, unless this one `is_preferred`.
     `metric` is that of its routes; 0: the kernel's usual one. Raises LinkUnusable.
@@ -468,7 +470,9 @@ def _set_up(interface: str, end: End, if_routed: int, metric: int) -> None:
         if path.exists():
             path.write_text(value)
     index = socket.if_nametoindex(interface)
-    wanted = attribute(_IFLA_ADDRESS, bytes.fromhex(end.mac.replace(":", "")))
+    wanted = b""
+    if mac(interface) != end.mac.lower():
+        wanted += attribute(_IFLA_ADDRESS, bytes.fromhex(end.mac.replace(":", "")))
     if end.mtu_bytes is not None:
         wanted += attribute(_IFLA_MTU, struct.pack("=I", end.mtu_bytes))
     request_change(_RTM_SETLINK, 0, _LINK.pack(0, 0, index, _IFF_UP, _IFF_UP) + wanted)
@@ -488,7 +492,8 @@ def _add_address(index: int, address: str) -> None:
         fields += attribute(_IFA_BROADCAST, own.network.broadcast_address.packed)
     flags = _IFA_F_NODAD if own.version == 6 else 0
     head = _ADDRESS.pack(_family(own.version), own.network.prefixlen, flags, 0, index)
-    request_change(_RTM_NEWADDR, CREATE | REPLACE, head + fields)
+    with suppress(FileExistsError):
+        request_change(_RTM_NEWADDR, CREATE | EXCLUSIVELY, head + fields)
 
 
 def _add_route(index: int, route: Route, if_routed: int, *, flags: int, metric: int) -> None:

@@ -1,5 +1,6 @@
 """A host in a network: its own programs reach services there, and nobody there reaches the host."""
 
+import select
 import signal
 import socket
 from collections.abc import Iterator
@@ -22,7 +23,7 @@ from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
 from plait.model.entities import Port
 from plait.model.policy import Direction, Protocol, Rule
-from plait.net import links
+from plait.net import links, netlink
 
 
 def restart(host: LabHost, networks: str = "") -> None:
@@ -95,6 +96,20 @@ def test_its_programs_are_answered_by_all_backends_of_a_service(
         asked = address(made, version)
         assert {connect(client, asked) for _ in range(40)} == names
         assert {ask(client, asked) for _ in range(40)} == names
+
+
+def test_joining_again_changes_no_link_and_no_address(place: Place, host: LabHost) -> None:
+    """It is repeated while another network is refused, and each change costs the switch's tunnels packets."""
+    link_local = f"ip -6 address show dev {interface(place)} scope link -tentative".split()
+    wait_until(lambda: host.run(*link_local), "the kernel has announced the new interface and its addresses")
+    with (
+        netns.inside(host.namespace, links.subscribe) as of_links,
+        netns.inside(host.namespace, netlink.subscribe_to_addresses) as of_addresses,
+    ):
+        restart(host, f"{place.web.name},clashing")
+        wait_until(lambda: "overlaps" in state_of_networks(host), "the host has tried both networks")
+        assert links.changed_names(of_links) == set()
+        assert select.select([of_addresses], [], [], 0)[0] == []
 
 
 def test_nobody_in_the_network_reaches_the_host_but_by_a_rule(place: Place, host: LabHost) -> None:
