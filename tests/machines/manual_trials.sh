@@ -74,7 +74,9 @@ the_laptop_reads_an_order() { on_laptop 'psql "postgresql://shop:example@db/shop
 a_laptop_reads_the_orders() {
     walk docs/how-to/devices.md '^## Add a device'
     hand_over_to_the_laptop
-    walk docs/how-to/devices.md '^## Connect the laptop|^## Reach the database|^## Verify it'
+    walk docs/how-to/devices.md '^## Connect the laptop|^## Reach the database'
+    eventually h1 'plait device list | grep -w connected' # The agent polls for handshakes.
+    walk docs/how-to/devices.md '^## Verify it'
 }
 
 a_blocked_connection_is_found() {
