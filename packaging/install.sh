@@ -90,7 +90,7 @@ check_arguments() {
     [ -z "$needs_init" ] || [ "$action" = init ] || refuse "only 'init' takes $needs_init: leave it out"
 }
 
-# As src/plait/cluster/tokens.py does, this drops the line breaks, quotes and command that were pasted with a token.
+# As src/plait/cluster/admission/tokens.py does, this drops the line breaks, quotes and command that were pasted with a token.
 check_token() {
     token=$(printf '%s' "$token" | tr '[:upper:]' '[:lower:]' | LC_ALL=C sed 's/[^][a-z0-9:._-]//g' | tr -d '\n' |
         sed -E 's/^(sudo)?plaitclusterjoin//; s/\.$//')

@@ -11,12 +11,15 @@ import pytest
 from msgspec.structs import replace
 from tests.support.daemons.etcd import EtcdServer
 
-from plait.cluster import admission, certificates, etcd, join_protocol, joining, options, services
-from plait.cluster.admission_service import Manager
+from plait.cluster import options, services
+from plait.cluster.admission import admission, join_protocol, joining
+from plait.cluster.admission.admission_service import Manager
+from plait.cluster.admission.tokens import Token
 from plait.cluster.bootstrap import admit_first
-from plait.cluster.etcd_members import EtcdMember, EtcdMembers
+from plait.cluster.etcd import etcd
+from plait.cluster.etcd.etcd_members import EtcdMember, EtcdMembers
 from plait.cluster.files import Files
-from plait.cluster.tokens import Token
+from plait.cluster.pki import certificates
 from plait.lab.recipes import ServerTls
 from plait.model.codec import decode, encode
 from plait.model.membership import Admission, ClusterSettings

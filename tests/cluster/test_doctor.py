@@ -6,8 +6,8 @@ import pytest
 from tests.cluster.conftest import Cluster
 
 from plait.agent.options.config import load
-from plait.cluster import certificates
 from plait.cluster.files import Files
+from plait.cluster.pki import certificates
 from plait.doctor.examination import Report, examine, repair
 
 pytestmark = pytest.mark.slow

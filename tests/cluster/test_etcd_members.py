@@ -3,9 +3,11 @@
 import pytest
 from tests.cluster.conftest import Cluster
 
-from plait.cluster import etcd_members, joining, options
+from plait.cluster import options
+from plait.cluster.admission import joining
+from plait.cluster.admission.join_protocol import NotAdmitted
+from plait.cluster.etcd import etcd_members
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import NotAdmitted
 from plait.store import keys
 from plait.store.api import Put, StoreUnavailable
 

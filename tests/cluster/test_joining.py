@@ -10,9 +10,11 @@ import pytest
 from msgspec import structs
 from tests.cluster.conftest import until
 
-from plait.cluster import admission, certificates, etcd, join_protocol, joining
+from plait.cluster.admission import admission, join_protocol, joining
+from plait.cluster.admission.join_protocol import NotAdmitted
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import NotAdmitted
+from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
 from plait.model.codec import encode

@@ -6,9 +6,18 @@ import time
 
 import pytest
 
-from plait.cluster import certificates, join_protocol, joining, managing, options, renewal, services, starting
+from plait.cluster import options, services, starting
+from plait.cluster.admission import join_protocol, joining
+from plait.cluster.admission.join_protocol import (
+    Admitted,
+    AskForAuthority,
+    AskToRenew,
+    Authority,
+    NotAdmitted,
+)
+from plait.cluster.etcd import managing
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import Admitted, AskForAuthority, AskToRenew, Authority, NotAdmitted
+from plait.cluster.pki import certificates, renewal
 from plait.intent.cluster.mesh_keys import switch_on
 from plait.model.mesh import Encryption
 from plait.store import keys

@@ -7,7 +7,7 @@ import socket
 
 from tests.cluster.conftest import until
 
-from plait.cluster import users
+from plait.cluster.etcd import users
 from plait.diagnose.problems import reported_problems
 from plait.store.memory import MemoryStore
 

@@ -5,10 +5,12 @@ import time
 
 import pytest
 
-from plait.cluster import admission, certificates, joining, options, renewal, services
-from plait.cluster.ca_rotation import replace
+from plait.cluster import options, services
+from plait.cluster.admission import admission, joining
+from plait.cluster.admission.join_protocol import NotAdmitted
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import NotAdmitted
+from plait.cluster.pki import certificates, renewal
+from plait.cluster.pki.ca_rotation import replace
 from plait.model.codec import encode
 from plait.model.membership import ClusterSettings
 from plait.store import keys

@@ -7,9 +7,10 @@ import pytest
 from tests.cluster.conftest import until
 from tests.contract.reach_clusters import endpoint
 
-from plait.cluster import admission, certificates, join_protocol, joining, leaving, renewal, services
-from plait.cluster.admission import NotPermitted
-from plait.cluster.join_protocol import (
+from plait.cluster import services
+from plait.cluster.admission import admission, join_protocol, joining, leaving
+from plait.cluster.admission.admission import NotPermitted
+from plait.cluster.admission.join_protocol import (
     Admitted,
     AskForAuthority,
     AskToJoin,
@@ -17,6 +18,7 @@ from plait.cluster.join_protocol import (
     Authority,
     NotAdmitted,
 )
+from plait.cluster.pki import certificates, renewal
 from plait.cluster.steps import carry_out
 from plait.features.devices.intent import disable_expired, take_over
 from plait.features.forward.records import request_key

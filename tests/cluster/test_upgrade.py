@@ -12,8 +12,9 @@ from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.failures.parting import misled
 
-from plait.cluster import options, renewal
+from plait.cluster import options
 from plait.cluster.files import Files
+from plait.cluster.pki import renewal
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError, require

@@ -5,7 +5,7 @@ import os
 import pytest
 from tests.support.daemons.etcd import EtcdServer
 
-from plait.cluster import upkeep
+from plait.cluster.etcd import upkeep
 from plait.diagnose.problems import reported_problems
 from plait.store.api import Put, StoreDenied, StoreError
 from plait.store.etcd.admin import EtcdAdmin

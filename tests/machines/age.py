@@ -5,8 +5,8 @@ import sys
 import time
 from pathlib import Path
 
-from plait.cluster import certificates
 from plait.cluster.files import Files
+from plait.cluster.pki import certificates
 
 
 def main(days: str, *roots: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.net.conftest import run
 
-from plait.cluster.firewall import Firewall
+from plait.cluster.machine.firewall import Firewall
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Needs, Opening
 from plait.net.namespaces import inside

@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 from tests.net.conftest import run
 
-from plait.cluster import addresses, options, reaching
+from plait.cluster import options
+from plait.cluster.admission import reaching
 from plait.cluster.files import Files
+from plait.cluster.machine import addresses
 from plait.cluster.services import MachineError
 from plait.features.encryption.probes import Probes
 from plait.features.encryption.questions import Questions

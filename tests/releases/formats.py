@@ -26,7 +26,7 @@ from plait.agent import state_cache
 from plait.agent import state_cache_journal as journal
 from plait.agent.api import without_store
 from plait.agent.replica.records import ReplicaRecords
-from plait.cluster import firewall, options, recovering, recovery_plan, standby, tokens
+from plait.cluster import options
 from plait.cluster.files import Files
 from plait.compose.folder import find_folder
 from plait.diagnose.bundle import archive
@@ -46,6 +46,13 @@ from plait.store import keys
 from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
+
+try:
+    from plait.cluster.admission import tokens
+    from plait.cluster.machine import firewall
+    from plait.cluster.recovery import recovering, recovery_plan, standby
+except ImportError:  # A release whose `cluster` has no subfolders.
+    from plait.cluster import firewall, recovering, recovery_plan, standby, tokens
 
 LAST_RELEASE = Path(__file__).parent / "b61fbb31"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
@@ -388,7 +395,7 @@ FORMATS = (
     ),
     Format(
         "firewall",
-        "cluster.firewall",
+        "cluster.machine.firewall",
         _write_firewall,
         lambda file: firewall.Firewall(file.parent, print)._read_record(),
         _as_object,
@@ -403,7 +410,7 @@ FORMATS = (
     Format("pki/recovery", "cluster.files", _write_recovery, lambda file: Files(file.parents[1]).recovery()),
     Format(
         "pki/recovering",
-        "cluster.recovering",
+        "cluster.recovery.recovering",
         _write_recovery_plan,
         lambda file: recovering.unfinished_plan(Files(file.parents[1])),
     ),
@@ -436,7 +443,7 @@ FORMATS = (
     ),
     Format(
         "token",
-        "cluster.tokens",
+        "cluster.admission.tokens",
         lambda folder: str(tokens.parse(json.loads(released("cluster/tokens.json"))[-1])).encode(),
         lambda file: tokens.parse(file.read_text()),
         lambda data: b"plait-2-later",

@@ -19,7 +19,6 @@ from tests.releases import inputs
 
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
-from plait.cluster import recovery_plan, standby, tokens
 from plait.compose.folder import find_folder
 from plait.features.https import label as http_label
 from plait.frontends.docker.moved import MovedProject
@@ -29,6 +28,12 @@ from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
 from plait.plugin import Endpoint
 from plait.store import keys
+
+try:
+    from plait.cluster.admission import tokens
+    from plait.cluster.recovery import recovery_plan, standby
+except ImportError:  # A release whose `cluster` has no subfolders.
+    from plait.cluster import recovery_plan, standby, tokens
 
 
 def unpacked(file: Path, scratch: Path) -> Path:

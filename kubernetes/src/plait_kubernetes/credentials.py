@@ -12,8 +12,8 @@ from pathlib import Path
 
 import structlog
 
-from plait.cluster.certificates import expires_at
 from plait.cluster.files import Files
+from plait.cluster.pki.certificates import expires_at
 
 log = structlog.get_logger("plait.kubernetes")
 

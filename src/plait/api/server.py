@@ -20,8 +20,8 @@ from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
 from plait.api.running.job import Terminals
 from plait.api.websocket import MAX_MESSAGE_BYTES
-from plait.cluster import certificates
 from plait.cluster.files import write
+from plait.cluster.pki import certificates
 from plait.input_file import load_key_pair
 from plait.intent import Intent
 from plait.model.checks import Invalid

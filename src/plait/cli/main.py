@@ -179,7 +179,7 @@ def _report_membership(args: Sequence[str]) -> None:
     if args and not is_fix and args[0] != "doctor":
         from pathlib import Path
 
-        from plait.cluster.local_faults import faults
+        from plait.cluster.machine.local_faults import faults
 
         for problem, remedy in faults(Path(folder)):
             click.echo(f"plait: warning: {problem}: {remedy}", err=True)

@@ -3,14 +3,17 @@
 import time
 from dataclasses import dataclass
 
-from plait.cluster import addresses, certificates, etcd, options, roles, services, starting
-from plait.cluster.addresses import Addresses
-from plait.cluster.admission import check_name
+from plait.cluster import options, services, starting
+from plait.cluster.admission.admission import check_name
+from plait.cluster.etcd import etcd, roles
+from plait.cluster.etcd.users import set_shared_roles
 from plait.cluster.files import Files
+from plait.cluster.machine import addresses
+from plait.cluster.machine.addresses import Addresses
 from plait.cluster.options import NO_MESH_OPTIONS, MeshOptions
+from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
-from plait.cluster.users import set_shared_roles
 from plait.intent.egress import enable_host_uplink
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS
 from plait.model.codec import encode

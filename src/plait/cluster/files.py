@@ -26,7 +26,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from plait.cluster.certificates import Identity, is_key_of, new_key, request, split_bundle
+from plait.cluster.pki.certificates import Identity, is_key_of, new_key, request, split_bundle
 from plait.input_file import read_key_pair
 from plait.model import formats
 from plait.model.membership import Recovery

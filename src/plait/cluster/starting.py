@@ -10,9 +10,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_interface
 from typing import Any
 
-from plait.cluster import addresses, certificates, docker, etcd, joining, local_faults, options, services
-from plait.cluster.addresses import Addresses
+from plait.cluster import docker, options, services
+from plait.cluster.admission import joining
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
+from plait.cluster.machine import addresses, local_faults
+from plait.cluster.machine.addresses import Addresses
+from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.net import links

@@ -20,9 +20,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.cluster import certificates
-from plait.cluster.certificates import AUTHORITY_DAYS, Identity
 from plait.cluster.files import Paths
+from plait.cluster.pki import certificates
+from plait.cluster.pki.certificates import AUTHORITY_DAYS, Identity
 from plait.controller.docker.channel import PROTOCOL
 from plait.model.checks import Invalid
 from plait.model.pool import Controller

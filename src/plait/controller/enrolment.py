@@ -7,7 +7,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from plait.cluster import certificates, files
+from plait.cluster import files
+from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.controller.driven_host import config_of
 from plait.intent.cluster.host_states import read_pool

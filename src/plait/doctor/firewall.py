@@ -14,9 +14,9 @@ from pathlib import Path
 
 from plait.agent.options.config import Config
 from plait.agent.switch.underlay import underlay_address
-from plait.cluster import etcd
+from plait.cluster.admission.join_protocol import JOIN_PORT
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import JOIN_PORT
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding
 from plait.features import OPENINGS, Hook

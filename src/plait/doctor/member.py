@@ -10,10 +10,11 @@ from plait.agent.driver import Driver
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.planes import ReachPlanes
-from plait.cluster import local_faults, machine, services
+from plait.cluster import services
 from plait.cluster.files import FOLDER, Files, of_store
-from plait.cluster.standby import Copies
-from plait.cluster.standby_keeper import Keeper
+from plait.cluster.machine import local_faults, machine
+from plait.cluster.recovery.standby import Copies
+from plait.cluster.recovery.standby_keeper import Keeper
 from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import LiveHost, ProblemReport

@@ -5,7 +5,7 @@ show which hosts are alive: so the death of a host with 5,000 endpoints is one e
 new writes.
 
 A member of a cluster may write only keys that begin with its name. It puts its records there, and managers
-copy them to their networks (`cluster/reports.py`). Readers see no difference.
+copy them to their networks (`cluster/etcd/reports.py`). Readers see no difference.
 
 While the store is unavailable all endpoints stay, and following resumes by itself: `events` ends only when
 the store object is closed. `announce` and `withdraw` raise `ReachUnavailable` at once instead.

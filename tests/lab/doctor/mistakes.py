@@ -13,8 +13,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 from plait.agent.api.calls import CallFailed
-from plait.cluster import certificates, options
+from plait.cluster import options
 from plait.cluster.files import Files, Paths
+from plait.cluster.pki import certificates
 from plait.intent import PortSpec
 from plait.intent.cluster.host_states import read_host
 from plait.lab.lab import Lab

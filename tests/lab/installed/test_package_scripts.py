@@ -3,7 +3,7 @@
 import pytest
 from tests.lab.installed.conftest import ROOT, Machine
 
-from plait.cluster.etcd_versions import oldest_before
+from plait.cluster.etcd.etcd_versions import oldest_before
 
 SYSTEMCTL = """#!/bin/sh
 case $1 in

@@ -21,7 +21,11 @@ CURRENT = "/var/lib/plait/standby/current.dump"
 # The agent's task, until it has written one copy.
 KEEP_COPY = """python -c 'if 1:
     import asyncio, os, pathlib
-    from plait.cluster import files, options, standby, standby_keeper
+    from plait.cluster import files, options
+    try:
+        from plait.cluster.recovery import standby, standby_keeper
+    except ImportError:  # An earlier release.
+        from plait.cluster import standby, standby_keeper
     from plait.store.open import open_store
     async def keep(own):
         copies, end = standby.Copies(pathlib.Path("/var/lib/plait")), lambda fault: os._exit(bool(fault))
@@ -112,7 +116,7 @@ def test_a_member_does_not_follow_another_cluster_and_a_clone_leaves_its_origina
     join(h2, "h2", token_of(h1))
     assert "of another cluster" in refusal(h2, f"plait cluster join {init(other, '--address 192.0.2.3')}")
 
-    record = "from plait.cluster import files, machine; machine.record(files.FOLDER, '192.0.2.2')"
+    record = "from plait.cluster.machine.machine import *; record(Path('/etc/plait'), '192.0.2.2')"
     h2.shell(f'python -c "{record}"; cp /etc/plait/pki/machine /run')
     test_membership.change_address(h2, "192.0.2.7")
     assert warnings(h2) == ""

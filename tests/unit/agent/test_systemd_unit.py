@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.cluster import etcd
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 
 PACKAGING = Path(__file__).parents[3] / "packaging"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from plait.cli.diagnose import bundle
-from plait.cluster.tokens import Token
+from plait.cluster.admission.tokens import Token
 from plait.diagnose.bundle import archive
 from plait.features.metadata.records import METADATA
 from plait.model.codec import encode

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.cluster import local_faults
 from plait.cluster.files import write
+from plait.cluster.machine import local_faults
 
 
 def problems(folder: Path) -> str:

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from plait.cluster import etcd_versions
+from plait.cluster.etcd import etcd_versions
 
 
 @pytest.mark.parametrize(

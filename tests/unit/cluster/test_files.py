@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from plait import input_file
 from plait.agent.options import config
-from plait.cluster import etcd, options
-from plait.cluster.addresses import Addresses
-from plait.cluster.certificates import Identity
+from plait.cluster import options
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, Paths, write
+from plait.cluster.machine.addresses import Addresses
+from plait.cluster.pki.certificates import Identity
 
 OLD, NEW = Identity(b"old certificate", b"old key"), Identity(b"new certificate", b"new key")
 

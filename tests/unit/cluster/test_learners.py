@@ -2,7 +2,7 @@
 
 import pytest
 
-from plait.cluster import learners
+from plait.cluster.etcd import learners
 from plait.model.membership import Admission
 from plait.store.etcd.admin import Member
 

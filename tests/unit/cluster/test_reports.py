@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import pytest
 
-from plait.cluster.reports import Reports
+from plait.cluster.etcd.reports import Reports
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Delete, Put
 from plait.store.memory import MemoryStore

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
-from plait.cluster import standby, standby_keeper
-from plait.cluster.standby import Copies
+from plait.cluster.recovery import standby, standby_keeper
+from plait.cluster.recovery.standby import Copies
 from plait.model.codec import encode
 from plait.model.membership import Recovery
 from plait.store import keys

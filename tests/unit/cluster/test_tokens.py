@@ -2,8 +2,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from plait.cluster import certificates, tokens
-from plait.cluster.tokens import Token
+from plait.cluster.admission import tokens
+from plait.cluster.admission.tokens import Token
+from plait.cluster.pki import certificates
 from plait.model.checks import Invalid
 
 BYTES = st.binary(min_size=32, max_size=32), st.binary(min_size=16, max_size=16)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from plait.cluster import certificates
 from plait.cluster.files import Paths
+from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.controller.membership import ClaimedHosts, Membership
 from plait.intent.cluster.hosts import add_host

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 from tests.unit.controller.conftest import Member, Scene, until
 
-from plait.cluster import certificates
+from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.intent import Intent
 from plait.net.stream import TlsFiles, Unreachable, dial

@@ -6,8 +6,9 @@ import time
 import msgspec
 import pytest
 
-from plait.cluster import certificates, options
+from plait.cluster import options
 from plait.cluster.files import Files
+from plait.cluster.pki import certificates
 from plait.tasks import closed_after
 from plait_kubernetes.api import SERVERS, Api, ApiFailed
 from plait_kubernetes.credentials import outdated

@@ -4,7 +4,7 @@ import inspect
 
 import pytest
 
-from plait.cluster.roles import OF_HOSTS, OF_MANAGERS
+from plait.cluster.etcd.roles import OF_HOSTS, OF_MANAGERS
 from plait.model.entities import Entity, Port, Subnet
 from plait.model.policy import AddressEntry
 from plait.store import keys
@@ -28,7 +28,7 @@ OF_MEMBERS = {
     *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
     *("swarm", "swarm-labels", "spare", "forward", "reserved"),
 }
-"""The folders besides intent in which every member of a cluster may write (`cluster/roles.py`)."""
+"""The folders besides intent in which every member of a cluster may write (`cluster/etcd/roles.py`)."""
 NO_KEYS = ("is_subnet", "swarm_pool")
 
 

@@ -13,7 +13,7 @@ from plait.cli.session import Session
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
-    from plait.cluster.firewall import Firewall
+    from plait.cluster.machine.firewall import Firewall
     from plait.net.firewall.openings import Needs
 
 
@@ -100,7 +100,7 @@ def _needs(config: "Config", *, is_manager: bool) -> "Needs":
 
 @contextmanager
 def _firewall(config: "Config", *, is_dry: bool) -> Iterator["Firewall"]:
-    from plait.cluster.firewall import Firewall
+    from plait.cluster.machine.firewall import Firewall
 
     try:
         yield Firewall(config.state_dir, say, is_dry=is_dry)

@@ -77,7 +77,9 @@ def token(
     address: tuple[str, ...],
 ) -> None:
     """Create a join token, and print the command that joins other hosts. Run this on a manager."""
-    from plait.cluster import admission, etcd, local_faults
+    from plait.cluster.admission import admission
+    from plait.cluster.etcd import etcd
+    from plait.cluster.machine import local_faults
 
     if withdraw:
         refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
@@ -106,10 +108,12 @@ def invite(
     session: Session, addresses: tuple[str, ...], *, lasts_s: float, uses: int | None, for_managers: bool
 ) -> None:
     """Print the command that joins other hosts, and the ports that firewalls must allow."""
-    from plait.cluster import admission, certificates, etcd
+    from plait.cluster.admission import admission
+    from plait.cluster.admission.join_protocol import JOIN_PORT
+    from plait.cluster.admission.tokens import Token
+    from plait.cluster.etcd import etcd
     from plait.cluster.files import Files
-    from plait.cluster.join_protocol import JOIN_PORT
-    from plait.cluster.tokens import Token
+    from plait.cluster.pki import certificates
     from plait.model.domains import is_public
 
     files = Files()
@@ -147,9 +151,10 @@ def promote(
 
     Run one, three or five managers. With two, the failure of either one stops all changes.
     """
-    from plait.cluster import options, tokens
+    from plait.cluster import options
+    from plait.cluster.admission import tokens
+    from plait.cluster.etcd.managing import NewManager
     from plait.cluster.files import Files
-    from plait.cluster.managing import NewManager
 
     files, secret = Files(), tokens.parse(token).secret
     if not files.is_member:
@@ -174,8 +179,9 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
 
     This also undoes a promotion that has not finished. HOST may be the address of its etcd.
     """
-    from plait.cluster import local_faults, managing
+    from plait.cluster.etcd import managing
     from plait.cluster.files import Files
+    from plait.cluster.machine import local_faults
 
     files = Files()
     with refusals():
@@ -202,7 +208,7 @@ def demote(session: Session, host: str | None, is_dry: bool) -> None:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def etcdctl(arguments: tuple[str, ...]) -> None:
     """Run etcdctl with ARGUMENTS as the administrator of this manager's etcd."""
-    from plait.cluster import etcd
+    from plait.cluster.etcd import etcd
 
     command = etcd.etcdctl(manager_files(), arguments)
     try:
@@ -218,7 +224,7 @@ def replace_authority(session: Session) -> None:
     Afterwards the old CA is no longer trusted. This takes half an hour, because members poll a manager every
     ten minutes. If it is interrupted, run it again on the same host.
     """
-    from plait.cluster.ca_rotation import replace
+    from plait.cluster.pki.ca_rotation import replace
 
     run(replace(manager_files(), say))
 
@@ -228,10 +234,10 @@ def replace_authority(session: Session) -> None:
 @click.pass_obj
 def renew(session: Session, if_reachable: bool) -> None:
     """Renew this host's certificate if that is due, and update the managers' addresses. A timer runs this."""
-    from plait.cluster import local_faults
+    from plait.cluster.admission.join_protocol import NoAnswer
     from plait.cluster.files import Files
-    from plait.cluster.join_protocol import NoAnswer
-    from plait.cluster.renewal import renew as renew_files
+    from plait.cluster.machine import local_faults
+    from plait.cluster.pki.renewal import renew as renew_files
 
     files = Files()
     if fault := local_faults.clone_fault(files.folder):
@@ -247,10 +253,10 @@ def renew(session: Session, if_reachable: bool) -> None:
 def serve() -> None:
     """Serve the requests of joining hosts. A systemd service runs this on each manager."""
     from plait.agent import log
-    from plait.cluster import etcd, upkeep
-    from plait.cluster.admission_service import Manager
-    from plait.cluster.etcd_members import open_members
-    from plait.cluster.peer_port import PeerPort
+    from plait.cluster.admission.admission_service import Manager
+    from plait.cluster.etcd import etcd, upkeep
+    from plait.cluster.etcd.etcd_members import open_members
+    from plait.cluster.etcd.peer_port import PeerPort
     from plait.tasks import until_one_ends
 
     interrupts.leave()
@@ -269,7 +275,7 @@ def serve() -> None:
 @click.command(name="update-units", hidden=True)
 def update_units() -> None:
     """Replace the drop-in that an earlier version wrote for etcd's unit. The package's upgrade runs this."""
-    from plait.cluster import etcd
+    from plait.cluster.etcd import etcd
     from plait.cluster.files import Files
 
     with refusals():
@@ -279,6 +285,6 @@ def update_units() -> None:
 @click.command(name="etcd-versions", hidden=True)
 def etcd_versions() -> None:
     """Print the version that each manager's etcd runs. A later package asks before it replaces etcd."""
-    from plait.cluster import etcd
+    from plait.cluster.etcd import etcd
 
     click.echo("\n".join(run(etcd.running_versions(manager_files()))))

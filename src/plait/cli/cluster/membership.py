@@ -156,21 +156,14 @@ def join(
     recover', or after 'set-address' on the only manager. On a clone of a host's disk, it creates a new host.
     """
     from plait.cli.cluster import mesh_options
-    from plait.cluster import (
-        addresses,
-        docker,
-        join_protocol,
-        joining,
-        local_faults,
-        options,
-        returning,
-        starting,
-        tokens,
-    )
-    from plait.cluster.admission import check_name
+    from plait.cluster import docker, options, starting
+    from plait.cluster.admission import join_protocol, joining, tokens
+    from plait.cluster.admission.admission import check_name
+    from plait.cluster.etcd.managing import NewManager, is_promotion_due
     from plait.cluster.files import Files
-    from plait.cluster.managing import NewManager, is_promotion_due
-    from plait.cluster.standby import Copies
+    from plait.cluster.machine import addresses, local_faults
+    from plait.cluster.recovery import returning
+    from plait.cluster.recovery.standby import Copies
 
     files, host, read = Files(), name or hostname(), tokens.parse(token)
     if files.is_manager and not files.is_member:
@@ -220,7 +213,7 @@ def join(
 
 def _forget_original(files: "Files") -> "Step":
     from plait.cli.cluster.removal import leave_mesh
-    from plait.cluster.leaving import forget_original
+    from plait.cluster.admission.leaving import forget_original
 
     config = options_with({})
     return forget_original(files, config.state_dir, leave_mesh=lambda: leave_mesh(config))
@@ -234,9 +227,10 @@ def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> Non
 
     Run this after an address has changed on a manager, or on a host that joined with --address.
     """
-    from plait.cluster import local_faults, options
-    from plait.cluster.address_change import NewAddress
+    from plait.cluster import options
     from plait.cluster.files import Files
+    from plait.cluster.machine import local_faults
+    from plait.cluster.machine.address_change import NewAddress
 
     files = Files()
     if not files.is_member:
@@ -261,9 +255,11 @@ def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> Non
 def leave(session: Session, force: bool, is_dry: bool) -> None:
     """Remove this host from the cluster, and revoke its certificate."""
     from plait.cli.cluster.removal import forget_cluster, leave_mesh
-    from plait.cluster import docker, etcd, local_faults
+    from plait.cluster import docker
+    from plait.cluster.admission.leaving import Leaver, undo_steps
+    from plait.cluster.etcd import etcd
     from plait.cluster.files import Files
-    from plait.cluster.leaving import Leaver, undo_steps
+    from plait.cluster.machine import local_faults
 
     files = Files()
     with refusals():

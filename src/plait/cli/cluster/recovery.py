@@ -14,7 +14,7 @@ from plait.cli.commands import local_command
 from plait.cli.session import Session
 
 if TYPE_CHECKING:
-    from plait.cluster.recovery_plan import Plan
+    from plait.cluster.recovery.recovery_plan import Plan
 
 
 @local_command("plait cluster recover", "plait cluster recover --from daily.dump --dry-run")
@@ -43,10 +43,12 @@ def recover(
     Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
     answer are deleted with their containers' ports, and can join again.
     """
-    from plait.cluster import docker, options, recovering, recovery_plan, renewal, services
-    from plait.cluster.admission import check_name
+    from plait.cluster import docker, options, services
+    from plait.cluster.admission.admission import check_name
     from plait.cluster.files import Files
-    from plait.cluster.standby import Copies
+    from plait.cluster.pki import renewal
+    from plait.cluster.recovery import recovering, recovery_plan
+    from plait.cluster.recovery.standby import Copies
 
     steps.check_machine()
     files, copies = Files(), Copies(steps.options_with({}).state_dir)

@@ -10,8 +10,8 @@ import click
 from plait.agent.host_uplink import uplink
 from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
+from plait.cluster.recovery.standby import Copies
 from plait.cluster.services import MachineError
-from plait.cluster.standby import Copies
 from plait.features import REMOVAL, Hook
 from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path

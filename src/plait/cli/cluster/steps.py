@@ -19,8 +19,8 @@ from plait.model.mesh import MOST_ADDRESSES, host_address
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
-    from plait.cluster.addresses import Addresses
     from plait.cluster.files import Files
+    from plait.cluster.machine.addresses import Addresses
     from plait.cluster.steps import Step
 
 R = TypeVar("R")
@@ -61,7 +61,7 @@ address_option = click.option(
 @contextmanager
 def running(files: "Files", command: str, *, is_dry: bool) -> Iterator[None]:
     """Record `command` as unfinished until the block succeeds, and refuse a second command meanwhile."""
-    from plait.cluster import local_faults
+    from plait.cluster.machine import local_faults
 
     if command in ("init", "promote", "demote") and (fault := local_faults.clone_fault(files.folder)):
         raise click.ClickException(": ".join(fault))
@@ -90,8 +90,8 @@ def run(work: Coroutine[Any, Any, R]) -> R:
 @contextmanager
 def refusals() -> Iterator[None]:
     """Raise ClickException for the errors of this machine, and for a manager's refusal."""
-    from plait.cluster.join_protocol import NotAdmitted
-    from plait.cluster.local_faults import Busy
+    from plait.cluster.admission.join_protocol import NotAdmitted
+    from plait.cluster.machine.local_faults import Busy
     from plait.cluster.services import MachineError
 
     try:
@@ -155,7 +155,8 @@ def hostname() -> str:
 def own_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
     """Return this host's addresses; by default with those that were named before, and its encryption."""
     from plait.agent.switch.underlay import underlay_address
-    from plait.cluster import addresses, options
+    from plait.cluster import options
+    from plait.cluster.machine import addresses
 
     source, is_encrypted = None, (encryption or options.read(files).get("encryption")) == "wireguard"
     with suppress(OSError):
@@ -168,7 +169,8 @@ def own_address(files: "Files", named: Sequence[str], store: str, encryption: st
 
 def manager_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
     """Return the addresses for this host's etcd. Only `set-address` changes those of a manager."""
-    from plait.cluster import addresses, options
+    from plait.cluster import options
+    from plait.cluster.machine import addresses
 
     present = addresses.of_etcd(files)
     if present is None or set(present.advertised).isdisjoint(options.managers(files)):

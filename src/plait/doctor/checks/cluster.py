@@ -15,10 +15,12 @@ from cryptography import x509
 
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
-from plait.cluster import etcd, local_faults, managing, options, services
-from plait.cluster.certificates import DAY_S, is_signed_by, split_bundle
+from plait.cluster import options, services
+from plait.cluster.admission.join_protocol import JOIN_PORT
+from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, Paths, of_store
-from plait.cluster.join_protocol import JOIN_PORT
+from plait.cluster.machine import local_faults
+from plait.cluster.pki.certificates import DAY_S, is_signed_by, split_bundle
 from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, opened_store
 from plait.input_file import load_key_pair, read_key_pair

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from plait.cluster.certificates import TOLERANCE_S
+from plait.cluster.pki.certificates import TOLERANCE_S
 from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, Skipped, ip
 from plait.doctor.firewall import of_tunnel

@@ -76,7 +76,7 @@ async def carry_out(store: Store, make: Callable[[Failed], Awaitable[Plan[R]]], 
 
 
 async def _commit(store: Store, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-    """Commit; a cluster's member leaves it to managers to remove hosts' reports (`cluster/reports.py`)."""
+    """Commit; a member leaves it to managers to remove hosts' reports (`cluster/etcd/reports.py`)."""
     try:
         return await store.commit(compares, writes)
     except StoreDenied:

@@ -201,8 +201,8 @@ async def _delete(context: Context, name: str) -> None:
         await context.intent.hosts.delete(name)
     except StoreDenied:
         from plait.cluster import options
+        from plait.cluster.admission.leaving import delete_by_manager
         from plait.cluster.files import Files
-        from plait.cluster.leaving import delete_by_manager
 
         # The command may name another store than that of this host's cluster.
         if context.store_url != options.read(Files()).get("store"):

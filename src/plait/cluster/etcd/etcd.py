@@ -15,9 +15,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from plait.cluster import local_faults, options, services
-from plait.cluster.addresses import Addresses
+from plait.cluster import options, services
 from plait.cluster.files import Files, write
+from plait.cluster.machine import local_faults
+from plait.cluster.machine.addresses import Addresses
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
 from plait.store.api import StoreError

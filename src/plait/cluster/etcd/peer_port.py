@@ -11,7 +11,8 @@ from ipaddress import ip_address
 
 import structlog
 
-from plait.cluster import etcd, options
+from plait.cluster import options
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.net import namespaces, nftables
 

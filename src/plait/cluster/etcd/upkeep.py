@@ -10,7 +10,8 @@ from contextlib import suppress
 
 import structlog
 
-from plait.cluster import etcd, options
+from plait.cluster import options
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.model import fault_kinds
 from plait.model.codec import encode

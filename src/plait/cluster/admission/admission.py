@@ -10,8 +10,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from plait.cluster import certificates, tokens
-from plait.cluster.join_protocol import AskToJoin, AskToRenew, AskToRevive
+from plait.cluster.admission import tokens
+from plait.cluster.admission.join_protocol import AskToJoin, AskToRenew, AskToRevive
+from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out

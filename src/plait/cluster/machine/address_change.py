@@ -2,9 +2,12 @@
 
 from dataclasses import dataclass
 
-from plait.cluster import addresses, etcd, joining, machine, options, reaching, services, starting
-from plait.cluster.addresses import Addresses
+from plait.cluster import options, services, starting
+from plait.cluster.admission import joining, reaching
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
+from plait.cluster.machine import addresses, machine
+from plait.cluster.machine.addresses import Addresses
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 

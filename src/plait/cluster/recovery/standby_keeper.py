@@ -11,8 +11,8 @@ from contextlib import aclosing, suppress
 
 import structlog
 
-from plait.cluster import standby
-from plait.cluster.standby import Copies, Origin
+from plait.cluster.recovery import standby
+from plait.cluster.recovery.standby import Copies, Origin
 from plait.model.formats import NewerFormat
 from plait.net.threads import to_its_end
 from plait.retry import Retry

@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from plait.cluster import etcd, options
+from plait.cluster import options
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.store import keys
 from plait.store.api import Store, StoreError

@@ -10,11 +10,15 @@ from uuid import uuid4
 import msgspec
 from msgspec.structs import replace
 
-from plait.cluster import certificates, etcd, join_protocol, joining, options, reaching, renewal, standby
-from plait.cluster.addresses import Addresses
+from plait.cluster import options
+from plait.cluster.admission import join_protocol, joining, reaching
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
+from plait.cluster.machine.addresses import Addresses
+from plait.cluster.pki import certificates, renewal
+from plait.cluster.recovery import standby
+from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.services import MachineError
-from plait.cluster.standby import Copies, Copy
 from plait.model.codec import decode
 from plait.model.formats import NewerFormat
 from plait.model.membership import Admission, ClusterSettings, Recovery

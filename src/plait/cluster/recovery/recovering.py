@@ -12,11 +12,14 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from plait.cluster import addresses, bootstrap, certificates, etcd, machine, options, services, starting
+from plait.cluster import bootstrap, options, services, starting
+from plait.cluster.etcd import etcd
+from plait.cluster.etcd.users import Users
 from plait.cluster.files import Files, write
-from plait.cluster.recovery_plan import Plan, members
+from plait.cluster.machine import addresses, machine
+from plait.cluster.pki import certificates
+from plait.cluster.recovery.recovery_plan import Plan, members
 from plait.cluster.steps import Step
-from plait.cluster.users import Users
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.cluster.silent_hosts import note_silence

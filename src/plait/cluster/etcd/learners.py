@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import structlog
 
-from plait.cluster import admission
-from plait.cluster.reconciling import keep_reconciled
+from plait.cluster.admission import admission
+from plait.cluster.etcd.reconciling import keep_reconciled
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Store

@@ -8,10 +8,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from plait.cluster import certificates, etcd, join_protocol, options, reaching
-from plait.cluster.certificates import Identity
-from plait.cluster.files import Files, write
-from plait.cluster.join_protocol import (
+from plait.cluster import options
+from plait.cluster.admission import join_protocol, reaching
+from plait.cluster.admission.join_protocol import (
     JOIN_PORT,
     A,
     Admitted,
@@ -22,7 +21,11 @@ from plait.cluster.join_protocol import (
     NotAdmitted,
     Question,
 )
-from plait.cluster.tokens import Token
+from plait.cluster.admission.tokens import Token
+from plait.cluster.etcd import etcd
+from plait.cluster.files import Files, write
+from plait.cluster.pki import certificates
+from plait.cluster.pki.certificates import Identity
 from plait.model.mesh import endpoint
 
 

@@ -6,11 +6,14 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.cluster import addresses, admission, etcd, joining, managing, options, services
+from plait.cluster import options, services
+from plait.cluster.admission import admission, joining
+from plait.cluster.admission.join_protocol import AskToDelete, Deleted, NotAdmitted
+from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files
-from plait.cluster.join_protocol import AskToDelete, Deleted, NotAdmitted
+from plait.cluster.machine import addresses
+from plait.cluster.recovery.standby import Copies
 from plait.cluster.services import MachineError
-from plait.cluster.standby import Copies
 from plait.cluster.steps import Step
 from plait.intent.errors import counted
 from plait.store import keys

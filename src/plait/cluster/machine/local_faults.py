@@ -70,7 +70,7 @@ def clone_fault(folder: Path) -> Fault | None:
     """Return the fault of a member whose disk is now in another machine."""
     if not os.path.exists(folder / "pki/machine"):
         return None
-    from plait.cluster import machine
+    from plait.cluster.machine import machine
 
     if (original := machine.original(folder)) is None:
         return None

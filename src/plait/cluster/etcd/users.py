@@ -16,8 +16,9 @@ from typing import NamedTuple
 
 import structlog
 
-from plait.cluster import certificates, roles
-from plait.cluster.reconciling import keep_reconciled
+from plait.cluster.etcd import roles
+from plait.cluster.etcd.reconciling import keep_reconciled
+from plait.cluster.pki import certificates
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode

@@ -11,8 +11,9 @@ from typing import Any
 
 import msgspec
 
-from plait.cluster import local_faults, options
+from plait.cluster import options
 from plait.cluster.files import Files
+from plait.cluster.machine import local_faults
 from plait.cluster.services import MachineError
 from plait.model.mesh import MOST_ADDRESSES
 from plait.net import links, own_addresses

@@ -11,7 +11,7 @@ Rule 4: a frozen store is left alone, because half a backup has reports whose po
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from plait.cluster.reconciling import keep_reconciled
+from plait.cluster.etcd.reconciling import keep_reconciled
 from plait.store import keys
 from plait.store.api import (
     ABSENT,

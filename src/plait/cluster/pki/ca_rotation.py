@@ -14,8 +14,10 @@ from collections.abc import Callable
 
 import msgspec
 
-from plait.cluster import admission, certificates, etcd
+from plait.cluster.admission import admission
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, write
+from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Say
 from plait.model.codec import decode, encode

@@ -14,9 +14,9 @@ from typing import TypeVar
 
 import msgspec
 
-from plait.cluster import certificates
+from plait.cluster.admission.tokens import Token
 from plait.cluster.files import Paths
-from plait.cluster.tokens import Token
+from plait.cluster.pki import certificates
 from plait.input_file import load_key_pair
 from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text

@@ -17,12 +17,8 @@ from typing import assert_never
 import msgspec
 import structlog
 
-from plait.cluster import admission, certificates, join_protocol, learners
-from plait.cluster.certificates import Identity
-from plait.cluster.etcd import by_voter, service
-from plait.cluster.etcd_members import EtcdMember, EtcdMembers
-from plait.cluster.files import Files
-from plait.cluster.join_protocol import (
+from plait.cluster.admission import admission, join_protocol
+from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
     AskForAuthority,
@@ -35,8 +31,14 @@ from plait.cluster.join_protocol import (
     Deleted,
     Refused,
 )
-from plait.cluster.reports import Reports
-from plait.cluster.users import Users
+from plait.cluster.etcd import learners
+from plait.cluster.etcd.etcd import by_voter, service
+from plait.cluster.etcd.etcd_members import EtcdMember, EtcdMembers
+from plait.cluster.etcd.reports import Reports
+from plait.cluster.etcd.users import Users
+from plait.cluster.files import Files
+from plait.cluster.pki import certificates
+from plait.cluster.pki.certificates import Identity
 from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError

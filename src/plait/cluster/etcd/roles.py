@@ -10,7 +10,7 @@ All hosts read everything. etcd grants ranges of keys, so the host's name comes 
 
 from collections.abc import Iterable
 
-from plait.cluster import certificates
+from plait.cluster.pki import certificates
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.etcd.admin import Range

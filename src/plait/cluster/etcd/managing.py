@@ -11,23 +11,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
-from plait.cluster import (
-    addresses,
-    admission,
-    certificates,
-    etcd,
-    etcd_versions,
-    joining,
-    learners,
-    local_faults,
-    options,
-    reaching,
-    services,
-    starting,
-)
-from plait.cluster.addresses import Addresses
+from plait.cluster import options, services, starting
+from plait.cluster.admission import admission, joining, reaching
+from plait.cluster.admission.join_protocol import AskForAuthority, Authority
+from plait.cluster.etcd import etcd, etcd_versions, learners
 from plait.cluster.files import Files, write
-from plait.cluster.join_protocol import AskForAuthority, Authority
+from plait.cluster.machine import addresses, local_faults
+from plait.cluster.machine.addresses import Addresses
+from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
 from plait.net.netlink import device_with_address

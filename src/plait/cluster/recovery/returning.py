@@ -7,21 +7,9 @@ Rule 3: the file that ends a change is written last, so an interrupted one is re
 
 from contextlib import suppress
 
-from plait.cluster import (
-    certificates,
-    etcd,
-    join_protocol,
-    joining,
-    local_faults,
-    managing,
-    options,
-    reaching,
-    services,
-    standby,
-)
-from plait.cluster.certificates import Identity
-from plait.cluster.files import Files, write
-from plait.cluster.join_protocol import (
+from plait.cluster import options, services
+from plait.cluster.admission import join_protocol, joining, reaching
+from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
     AskToRenew,
@@ -29,8 +17,14 @@ from plait.cluster.join_protocol import (
     NoAnswer,
     NotAdmitted,
 )
+from plait.cluster.admission.tokens import Token
+from plait.cluster.etcd import etcd, managing
+from plait.cluster.files import Files, write
+from plait.cluster.machine import local_faults
+from plait.cluster.pki import certificates
+from plait.cluster.pki.certificates import Identity
+from plait.cluster.recovery import standby
 from plait.cluster.steps import Say
-from plait.cluster.tokens import Token
 from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.intent.errors import Stale
 from plait.model.codec import decode

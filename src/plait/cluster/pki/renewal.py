@@ -8,22 +8,9 @@ members restart one at a time.
 
 from contextlib import suppress
 
-from plait.cluster import (
-    addresses,
-    certificates,
-    etcd,
-    join_protocol,
-    joining,
-    options,
-    reaching,
-    returning,
-    services,
-    starting,
-)
-from plait.cluster.addresses import Addresses
-from plait.cluster.certificates import Identity
-from plait.cluster.files import Files, Paths, write
-from plait.cluster.join_protocol import (
+from plait.cluster import options, services, starting
+from plait.cluster.admission import join_protocol, joining, reaching
+from plait.cluster.admission.join_protocol import (
     JOIN_PORT,
     Admitted,
     AskForAuthority,
@@ -32,6 +19,13 @@ from plait.cluster.join_protocol import (
     Authority,
     NotAdmitted,
 )
+from plait.cluster.etcd import etcd
+from plait.cluster.files import Files, Paths, write
+from plait.cluster.machine import addresses
+from plait.cluster.machine.addresses import Addresses
+from plait.cluster.pki import certificates
+from plait.cluster.pki.certificates import Identity
+from plait.cluster.recovery import returning
 from plait.cluster.services import MachineError
 from plait.cluster.steps import carry_out
 from plait.store import keys
