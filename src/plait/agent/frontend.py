@@ -3,34 +3,44 @@
 The agent knows none of them. Its caller passes an extension that makes their parts from this host's `Site`:
 
     Driver(..., extensions=[lambda driver: [Docker(driver.site)]])
+
+A frontend never chooses between the replica and the store. It passes its work to `Site.transact`:
+
+    work --> the replica --it lacks an object, or the work changes a shared one--> the store --> the replica
 """
 
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.replica.own_ports import OwnPorts
-from plait.intent import Intent
-from plait.model.entities import DEFAULT_PROJECT
+from plait.agent.replica.records import NeedsStore
+from plait.agent.replica.scope import is_attached
+from plait.intent import Intent, IntentError, NotFound, PortSpec
+from plait.model.checks import Invalid
+from plait.model.entities import Port
 from plait.net.host_links import HostLinks
 from plait.store import keys
-from plait.store.api import Store
+from plait.store.api import Store, StoreError, StoreUnavailable
 
 if TYPE_CHECKING:
     from plait.agent.feeds.reach import ReachFeed
     from plait.agent.host_uplink.uplink import HostUplink
     from plait.agent.report.ports import Reporting
 
+R = TypeVar("R")
+_REMEMBERED_PROJECTS = 64
 Ask = Callable[[str, str], AsyncGenerator[bytes, None]]
 """Method and target of an HTTP request -> the answer's body in portions, the first of them empty."""
 
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A frontend's access to its host. It writes containers by `own` and other intent by `intent`, and reads
-    the results in `engine.view` and `ports`.
+    """A frontend's access to its host. `own` has the host's own ports, `transact` reaches all other intent,
+    and `engine.view` and `ports` have the results.
 
     `others`: None if there are no other hosts. `takes_offloads`: whether endpoints may leave
     checksums and segments to the host. `ask_docker`: None if Docker answers on this machine, at the socket of
@@ -49,23 +59,69 @@ class Site:
 
     @property
     def store(self) -> Store:
-        """The real store."""
+        """The store, for records that no replica has, such as a swarm's addresses."""
         return self.own.replica
 
-    def intent(self, project: str = DEFAULT_PROJECT) -> Intent:
-        """The same object every time: it remembers networks, which makes a second port there cheaper.
+    async def transact(self, project: str, work: Callable[[Intent], Awaitable[R]], *, network: str = "") -> R:
+        """Return the result of `work`, which may run twice. Raises what it raises, and StoreError.
 
-        Raises Invalid for an invalid name.
+        It needs no store if it succeeds in the replica. The replica's refusal counts only during an outage,
+        because a watch may be behind the user's last command. `network` (an id): the work lists objects of
+        this network, and would find none in a replica without it.
         """
+        own = self.own
+        refusal: Exception | None = None
+        await own.loaded()
+        if not (own.replica.has(keys.network.folder(network)) if network else own.replica.is_active):
+            return await work(self._in_store(project))
+        try:
+            with suppress(NeedsStore):
+                return await work(own.intent(project))
+        except NotFound as error:
+            refusal = NotFound(f"{error.problem}, and the store is unavailable", error.way_out)
+        except (IntentError, Invalid) as error:
+            refusal = error
+        if not await own.stored() and refusal is not None:
+            raise refusal
+        try:
+            result = await work(self._in_store(project))
+        except StoreUnavailable as error:
+            raise refusal or error from None
+        with suppress(StoreError):
+            await own.replica.refresh()
+        return result
+
+    async def create_port(self, project: str, spec: PortSpec, *, is_owned: bool) -> Port:
+        """Create a port. Only one that the host owns needs no store. Raises as `OwnPorts.create`."""
+        if is_owned:
+            return await self.own.create(project, spec)
+        await self.own.stored()  # The device's former port may still be in the store.
+        return await self._in_store(project).ports.create(spec)
+
+    async def delete_port(self, port: Port, subports: Sequence[Port]) -> None:
+        """Raises IntentError, StoreError."""
+        if is_attached(port) and not subports and self.own.records.port(port.id) is not None:
+            self.own.remove(port)
+        else:
+            await self._in_store(port.project).ports.delete_all([*subports, port])
+
+    async def store_backends(self, ports: Collection[str], write: Callable[[Store], Awaitable[R]]) -> R:
+        """Let `write` give the store the services of these ports (ids), after the ports themselves.
+
+        The replica can't take this work, because it shows pending and announced backends as if they were
+        stored. Raises what `write` raises, and StoreError.
+        """
+        pending = self.own.records.pending_backends(ports)
+        await self.own.write()
+        result = await write(self.store)
+        await self.own.replica.complete()
+        self.own.records.settle(pending)
+        return result
+
+    def _in_store(self, project: str) -> Intent:
+        """An `Intent` remembers networks, which makes a second port there cheaper."""
         if project not in self._intents:
+            if len(self._intents) >= _REMEMBERED_PROJECTS:
+                self._intents.clear()
             self._intents[project] = Intent(self.store, project=project)
         return self._intents[project]
-
-    def nearest(self, project: str, network: str) -> Intent:
-        """Return a project in the replica if that has the network (an id), and otherwise in the store."""
-        is_replicated = self.own.replica.has(keys.network.folder(network))
-        return self.own.intent(project) if is_replicated else self.intent(project)
-
-    def forget(self, project: str) -> None:
-        """Drop the `intent` of a project that does not return."""
-        self._intents.pop(project, None)

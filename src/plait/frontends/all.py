@@ -5,24 +5,21 @@ from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import ConnectivityTester
-from plait.frontends.engines.foreign_interfaces import ForeignInterfaces
-from plait.frontends.engines.serving import ServiceReconciler
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.netavark import Netavark
 from plait.frontends.plugging import PlugCalls
+from plait.model.entities import DEFAULT_PROJECT
 
 
 def frontends(site: Site) -> list[Part]:
     """Return the frontends of one host; they share its attachments."""
-    site.intent().load()
+    site.own.intent(DEFAULT_PROJECT).load()
     attachments = Attachments(site)
     parts = [
         attachments,
         attachments.containers,
-        ForeignInterfaces(site, attachments.containers),
         HostNetworks(site, attachments),
         ConnectivityTester(site, attachments),
-        ServiceReconciler(site),
     ]
     if site.config.docker:
         # Imported here, because most hosts don't use Docker.

@@ -31,7 +31,7 @@ from plait.frontends.endpoint_config import InterfaceConfig, interface_config, r
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import network_has_egress, publish
-from plait.intent import IntentError, NotUp
+from plait.intent import Intent, IntentError, NotUp
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
@@ -41,7 +41,7 @@ from plait.model.view.records import Attachment, Key
 from plait.net import links
 from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end
-from plait.retry import LAST_RETRY_S, Retry
+from plait.retry import LAST_RETRY_S
 from plait.store import keys
 from plait.store.api import Store, StoreError
 
@@ -88,10 +88,8 @@ class Attachments(Part):
         self._is_swept = False
         self._sweeping = asyncio.Lock()
         self.former = FormerAddresses()
-        self._to_check: set[str] = set()
         self._unplugged: set[str] = set()
         """Devices whose ports could not be removed yet."""
-        self._wake = asyncio.Event()
         self._has_changed = asyncio.Event()
         site.engine.on_dirty(self._view_changed)
         self._view_changed({Key("port", port.id) for port in site.engine.view.all(Port)})
@@ -211,11 +209,7 @@ class Attachments(Part):
         )
         if isinstance(link, Tap):
             spec = msgspec.structs.replace(spec, tap_owner=_NO_OWNER if link.owner is None else link.owner)
-        if wanted.is_owned:
-            port = await self._site.own.create(wanted.project, spec)
-        else:
-            await self._site.own.stored()  # The device's former port may still be in the store.
-            port = await self._site.intent(wanted.project).ports.create(spec)
+        port = await self._site.create_port(wanted.project, spec, is_owned=wanted.is_owned)
         if wanted.published and wanted.external is not None:
             await publish(self._site, port, wanted.published, wanted.external)
         return port
@@ -380,9 +374,12 @@ class Attachments(Part):
         spec, link = wanted.port, wanted.link
         if isinstance(link, Veth) and not links.exists(link.interface, link.namespace):
             return False
-        intent = (self._site.own if wanted.is_owned else self._site).intent(wanted.project)
-        network = await intent.networks.get(spec.network)
-        groups = {(await intent.groups.get(group)).id for group in spec.groups}
+
+        async def look_up(intent: Intent) -> tuple[Network, set[str]]:
+            network = await intent.networks.get(spec.network)
+            return network, {(await intent.groups.get(group)).id for group in spec.groups}
+
+        network, groups = await self._site.transact(wanted.project, look_up)
         return (
             (port.project, port.network) == (wanted.project, network.id)
             and spec.name in (None, port.name)
@@ -419,10 +416,7 @@ class Attachments(Part):
         self.containers.forget_port(port.id)
         below = self._site.engine.view.members("subports", port.id).values()
         subports = [subport for subport in below if isinstance(subport, Port) and self._has_tap(port)]
-        if is_attached(port) and not subports and self._site.own.records.port(port.id) is not None:
-            self._site.own.remove(port)
-        else:
-            await self._site.intent(port.project).ports.delete_all([*subports, port])
+        await self._site.delete_port(port, subports)
         self.former.remember(device, port)
 
     async def _let_go(self, port: Port) -> None:
@@ -460,21 +454,8 @@ class Attachments(Part):
             for port in (known for known in self._site.engine.view.all(Port) if known.id in self._devices):
                 with suppress(LinkUnusable, OSError):  # `_settle` tries again.
                     self._restore_tap(port)
-            await self._sweep()
-            await self._check_all()
-            while await self._wake.wait():
-                async for retry in Retry():
-                    self._wake.clear()
-                    to_check, self._to_check, reason = self._to_check, set(), ""
-                    for device in sorted(to_check):
-                        try:
-                            await self._settle(device)
-                        except (*TROUBLE, LinkUnusable) as error:
-                            reason = str(error)
-                            self._check_later(device)
-                    if not reason:
-                        break
-                    log.log(retry.level, "leftovers can't be removed, trying again", reason=reason)
+            self._check_later(*self._devices.values(), *await self._links.aliases(self._prefix))
+            await asyncio.Future()
 
     async def _sweep(self) -> None:
         """Remove the ports of the last boot, once, because their containers need what they hold."""
@@ -490,7 +471,16 @@ class Attachments(Part):
                     await self._delete(port.device, port)
             self._is_swept = True
 
-    async def _settle(self, device: str) -> None:
+    async def _settle(self, device: str) -> bool:
+        try:
+            await self._sweep()
+            await self._remove_leftover(device)
+        except (IntentError, Invalid, LinkUnusable) as error:
+            log.warning("leftovers can't be removed, trying again", reason=str(error))
+            return False
+        return True
+
+    async def _remove_leftover(self, device: str) -> None:
         async with self._alone(device):
             has_link = await self._links.exists(device)
             if has_link == (device in self._devices.values()):
@@ -503,9 +493,6 @@ class Attachments(Part):
                 raise StoreError(f"the store still has the port of {device}")
             await self._remove(device)
             log.info("leftover removed", device=device, was="a link" if has_link else "a port")
-
-    async def _check_all(self) -> None:
-        self._check_later(*self._devices.values(), *await self._links.aliases(self._prefix))
 
     def _links_removed(self, devices: list[str] | None) -> None:
         self._check_later(*(self._devices.values() if devices is None else devices))
@@ -524,10 +511,9 @@ class Attachments(Part):
                 self._check_later(self._devices.pop(key.id))
 
     def _check_later(self, *devices: str) -> None:
-        ours = {device for device in devices if device.startswith(self._prefix)}
-        if ours:
-            self._to_check |= ours
-            self._wake.set()
+        for device in devices:
+            if device.startswith(self._prefix):
+                self.containers.queue.add(device, self._settle)
 
 
 def _digest(text: str, digits: int) -> str:

@@ -25,7 +25,7 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
-from plait.intent import PortSpec
+from plait.intent import Intent, PortSpec
 from plait.intent.errors import Taken
 from plait.model.addresses import HOST_MACS, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
@@ -108,10 +108,13 @@ class HostNetworks(Part):
 
     async def _attach_host(self, key: str, network: str) -> Attached:
         project, _, name = network.partition("/")
-        with suppress(Taken):
-            await self._site.intent(project).groups.create(GROUP, isolated=True)
-        interface = interface_of(network)
-        prefixes = [subnet.prefix for subnet in await self._site.intent(project).subnets.list(name)]
+
+        async def prepare(intent: Intent) -> list[str]:
+            with suppress(Taken):
+                await intent.groups.create(GROUP, isolated=True)
+            return [subnet.prefix for subnet in await intent.subnets.list(name)]
+
+        prefixes, interface = await self._site.transact(project, prepare), interface_of(network)
         _refuse_overlaps(prefixes, interface)
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
         port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
@@ -130,7 +133,7 @@ class HostNetworks(Part):
         if existing is None:
             return mac
         if not is_host_mac((port := existing.port).mac):
-            port = await self._site.intent(port.project).ports.set(port.id, mac=mac)
+            port = await self._site.transact(port.project, lambda intent: intent.ports.set(port.id, mac=mac))
         return port.mac
 
 

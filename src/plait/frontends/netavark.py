@@ -38,10 +38,11 @@ from plait.frontends.engines.provisioning import (
 )
 from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of, published_beside
-from plait.intent import IntentError, PortSpec
+from plait.intent import Intent, IntentError, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.entities import Subnet
 from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
 
@@ -271,12 +272,13 @@ class Netavark(Part):
             if any(subnet.version == 6 for subnet in provided.subnets):
                 refuse_small_mtu(self._site.engine.view, provided.network)
 
-        intent = self._site.intent(requested.project)
-        provided = await provide(
-            intent, network.plait_name, requested, subnets, is_internal=network.internal, keep=keep
-        )
-        await self._site.own.use_network(requested.project, provided.network.id)
-        there = await intent.subnets.list(provided.network.id)
+        async def create(intent: Intent) -> list[Subnet]:
+            name = network.plait_name
+            await provide(intent, name, requested, subnets, is_internal=network.internal, keep=keep)
+            return await intent.subnets.list(name)
+
+        there = await self._site.transact(requested.project, create)
+        await self._site.own.use_network(requested.project, there[0].network)
         return asked | {
             "subnets": [{"subnet": subnet.prefix, "gateway": subnet.gateway} for subnet in there],
             "ipv6_enabled": any(subnet.version == 6 for subnet in there),

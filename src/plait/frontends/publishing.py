@@ -7,9 +7,10 @@ default route.
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from plait.agent.frontend import Site
-from plait.intent import IntentError, NotFound
+from plait.intent import Intent, IntentError, NotFound
 from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
@@ -44,8 +45,8 @@ async def publish_here(
     """
     if not numbers:
         return
-    wanted, published = merged(numbers), site.nearest(port.project, port.network).published
-    network = (await load_external(published.store, port.project, external)).network
+    wanted, transact = merged(numbers), partial(site.transact, port.project, network=port.network)
+    network = (await transact(lambda intent: load_external(intent.store, port.project, external))).network
     uplink = site.host_uplink if is_host_uplink(network) else None
     if uplink is not None:
         listeners = [listener for number in wanted for listener in number.listeners]
@@ -55,13 +56,16 @@ async def publish_here(
             f"port {wanted[0].number} can't be published, because a host without an agent has no host uplink",
             "create the network with '-o plait.external=NETWORK'",
         )
-    made = await published.publish_all(wanted, network=external, port=port.id, host=site.config.host)
+    made = await transact(
+        lambda intent: intent.published.publish_all(wanted, network=external, port=port.id, host=port.host)
+    )
+    ids = [publication.id for publication in made]
     try:
         if uplink is not None and is_up:
-            await uplink.in_force([publication.id for publication in made])
+            await uplink.in_force(ids)
         await site.own.shared()
     except BaseException:
-        await asyncio.shield(published.unpublish_all([publication.id for publication in made]))
+        await asyncio.shield(transact(lambda intent: intent.published.unpublish_all(ids)))
         raise
 
 
@@ -69,11 +73,14 @@ async def published_beside(site: Site, namespace: str, port: str = "") -> Public
     """Return a container's published port that uses a network other than that of `port`."""
     beside = site.engine.view.members("ports of namespace", namespace)
     for other in [member for id, member in beside.items() if isinstance(member, Port) and id != port]:
-        for publication in (
-            await uses_of(site.nearest(other.project, other.network).store, other.id)
-        ).publications:
+        work = partial(_publications_of, other)
+        for publication in await site.transact(other.project, work, network=other.network):
             return publication
     return None
+
+
+async def _publications_of(port: Port, intent: Intent) -> Sequence[Publication]:
+    return (await uses_of(intent.store, port.id)).publications
 
 
 async def outside_of(site: Site, project: str, network: str, external: str | None = None) -> str:
@@ -82,41 +89,48 @@ async def outside_of(site: Site, project: str, network: str, external: str | Non
     It is `external` (an id) or the external network of a router of the network (an id). Raises IntentError if
     there is none.
     """
-    id = external or await _egress_network(site, project, network)
-    return (await network_names(site.nearest(project, network).store, [id], project=project))[id]
+    work = partial(outside_name, network=network, external=external)
+    return await site.transact(project, work, network=network)
+
+
+async def outside_name(intent: Intent, network: str, external: str | None) -> str:
+    """As `outside_of`."""
+    id = external or await egress_network(intent, network)
+    return (await network_names(intent.store, [id], project=intent.project))[id]
 
 
 async def network_has_egress(site: Site, project: str, network: str, external: str | None = None) -> bool:
-    """Whether a default route in a network (an id) gives egress: by a router, or by a physical gateway.
-
-    Raises StoreError.
-    """
+    """Whether a network (an id) has egress by a router, or by a physical gateway. Raises StoreError."""
     if await has_router_egress(site, project, network, external):
         return True
     with suppress(NotFound):
-        view = await load(site.nearest(project, network).store, project, network)
+        view = await site.transact(
+            project, lambda intent: load(intent.store, project, network), network=network
+        )
         return view.network.physical is not None and any(subnet.gateway for subnet in view.subnets)
     return False
 
 
 async def has_router_egress(site: Site, project: str, network: str, external: str | None = None) -> bool:
     """Whether a router gives a network (an id) egress. Raises StoreError."""
-    with suppress(IntentError):
-        await outside_of(site, project, network, external)
-        return True
-    return False
+    return bool(external or await external_of(site, project, network))
 
 
 async def external_of(site: Site, project: str, network: str) -> str | None:
     """Return the id of the external network to which a router gives a network (an id) egress."""
-    gateways = (router.gateway for router in await routers_on(site.nearest(project, network).store, network))
+    return await site.transact(project, partial(_external_of, network=network), network=network)
+
+
+async def _external_of(intent: Intent, network: str) -> str | None:
+    gateways = (router.gateway for router in await routers_on(intent.store, network))
     return next((gateway.network for gateway in gateways if gateway is not None), None)
 
 
-async def _egress_network(site: Site, project: str, network: str) -> str:
-    if (external := await external_of(site, project, network)) is not None:
+async def egress_network(intent: Intent, network: str) -> str:
+    """As `external_of`. Raises IntentError if there is none."""
+    if (external := await _external_of(intent, network)) is not None:
         return external
-    stored = await site.nearest(project, network).networks.get(network)
+    stored = await intent.networks.get(network)
     if stored.is_internal:
         raise IntentError(
             f"no port can be published, because network {stored.name!r} is internal",

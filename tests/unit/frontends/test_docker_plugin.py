@@ -12,7 +12,7 @@ from plait.frontends.attachments import Attachments
 from plait.frontends.docker.endpoints import key_of
 from plait.frontends.docker.plugin import DockerPlugin
 from plait.frontends.docker.protocol import GENERIC
-from plait.intent import PortSpec
+from plait.intent import Intent, PortSpec
 from plait.model.entities import Port
 from plait.model.view.records import Change
 from plait.store.memory import MemoryStore
@@ -129,7 +129,7 @@ async def test_endpoint_of_an_earlier_version_is_removed_when_docker_deletes_it(
     site: Site, plugin: DockerPlugin
 ) -> None:
     """The port has the endpoint's id as host name, and its link has no mark."""
-    intent = site.intent()
+    intent = Intent(site.store)
     await intent.hosts.create("h1")
     web = await intent.networks.create("web")
     made = await intent.ports.create(PortSpec(network="web", name="shop", host="h1"))

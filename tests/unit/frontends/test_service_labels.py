@@ -73,7 +73,7 @@ async def test_tasks_wait_for_labels_that_docker_did_not_give_in_time(tmp_path: 
     assert await give(manager) == "10.0.0.2/24", "a swarm asks for an address once, and gives up for minutes"
     assert await manager.service_labels.of(task) is None
     assert await manager.service_labels.of({}) == {}, "no swarm's"
-    reading = asyncio.create_task(manager.service_labels.run())
+    reading = asyncio.create_task(manager._reconciler.queue.run())
     async with (
         asyncio.timeout(20),
         docker(tmp_path / "manager", {"web": {"plait.groups": "shops"}}),

@@ -17,7 +17,6 @@ from plait.agent.faults import Faults
 from plait.agent.part import Part
 from plait.agent.replica.addresses import MIN_SPARES, HeldAddresses
 from plait.agent.replica.pending import followed_key
-from plait.agent.replica.records import NeedsStore
 from plait.agent.replica.replica import Replica
 from plait.agent.replica.writer import Writer
 from plait.agent.state_cache_journal import DiskView
@@ -84,10 +83,6 @@ class OwnPorts(Part):
         """Return a project in the local store."""
         return Intent(self.records, project=project)
 
-    def newest(self, project: str) -> Intent:
-        """Return a project in the real store; in the local store while the real one is known to be down."""
-        return self.intent(project) if self.replica.outage else Intent(self.replica, project=project)
-
     async def loaded(self) -> None:
         """Wait for the objects that have just entered the scope. Raises StoreError if there is no replica."""
         if not self.replica.is_active:
@@ -95,7 +90,7 @@ class OwnPorts(Part):
         elif not self.replica.is_complete:
             await self._if_store_answers(self.replica.complete)
 
-    async def locally(self, project: str, work: Callable[[Intent], Awaitable[R]]) -> R:
+    async def _locally(self, project: str, work: Callable[[Intent], Awaitable[R]]) -> R:
         """Return the result of `work` in the local store. Raises what it raises, and StoreError."""
         await self.loaded()
         try:
@@ -104,33 +99,6 @@ class OwnPorts(Part):
             if not await self.refresh():
                 raise
         return await work(self.intent(project))
-
-    async def ensure(self, project: str, work: Callable[[Intent], Awaitable[R]]) -> R:
-        """Return the result of `work`, which creates what is missing. Only that needs the store."""
-        with suppress(NeedsStore, IntentError):
-            return await work(self.intent(project))
-        result = await work(Intent(self.replica, project=project))
-        await self.replica.refresh()
-        return result
-
-    async def for_all_hosts(self, project: str, work: Callable[[Intent], Awaitable[None]]) -> None:
-        """Do `work` in the real store, after this host's pending changes.
-
-        Without the store it is done in the local one, where it succeeds if it changes nothing that hosts
-        share. Raises what it raises, and NeedsStore with the reason of the outage.
-        """
-        try:
-            if not await self.stored() and self.replica.outage:
-                raise StoreUnavailable(self.replica.outage)
-            await work(Intent(self.replica, project=project))
-            await self.refresh()
-        except StoreUnavailable as error:
-            try:
-                await work(self.intent(project))
-            except NeedsStore:
-                raise NeedsStore(str(error)) from None
-        await self.stored()
-        await self.sync()
 
     async def refresh(self) -> bool:
         """Make the replica current, and return whether the store has answered."""
@@ -181,7 +149,7 @@ class OwnPorts(Part):
                 held = self._with_held_addresses(spec, await load(self.records, project, spec.network))
                 return None if held is None else await make(intent, held)
 
-        if (port := await self.locally(project, from_held)) is None:
+        if (port := await self._locally(project, from_held)) is None:
             try:
                 await self.write()
                 port = await from_held(self.intent(project))

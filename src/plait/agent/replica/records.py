@@ -89,6 +89,10 @@ class ReplicaRecords(MemoryStore):
     def port(self, id: str) -> Port | None:
         return self.find(Port, keys.bound(self.host, id))
 
+    def pending_backends(self, ports: Iterable[str]) -> dict[str, Pending]:
+        endings = tuple(f"/backend/{port}" for port in ports)
+        return {key: change for key, change in self.pending.items() if key.endswith(endings)}
+
     def stored_value(self, key: str) -> bytes | None:
         return self.stored.get(self.prefix_of(key), {}).get(key)
 

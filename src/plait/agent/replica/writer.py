@@ -61,7 +61,7 @@ class Writer:
     def __init__(self, replica: Replica, on_lost: Callable[[Port, str], None]) -> None:
         self.problems: list[str] = []
         self.on_written: Callable[[str], None] = lambda port: None
-        self.tidy: Callable[[DockerNetwork], Awaitable[None]] | None = None
+        self.tidy: Callable[[Intent, DockerNetwork], Awaitable[None]] | None = None
         self.is_shutting_down: Callable[[], Awaitable[bool]] | None = None
         self._store = replica
         self._records = replica.records
@@ -300,7 +300,7 @@ class Writer:
         if self.tidy is None:
             return
         try:
-            await self.tidy(docker)
+            await self.tidy(Intent(self._store, project=docker.project), docker)
         except (IntentError, Invalid) as error:
             self._records.note(_UNTIDY, docker.id, docker if isinstance(error, Stale) else None)
             raise

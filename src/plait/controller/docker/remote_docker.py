@@ -14,7 +14,6 @@ from plait.controller.docker.channel import Channel
 from plait.controller.listener import HostConnections
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.plugin import DockerPlugin
-from plait.frontends.engines.serving import ServiceReconciler
 from plait.model.messages import Message
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
@@ -69,7 +68,6 @@ class RemoteDocker(Part):
         self._line = line
         self._attachments = Attachments(site)
         self._docker = DockerPlugin(site, self._attachments)
-        self._settling = ServiceReconciler(site)
 
     async def run(self) -> None:
         """Run for ever."""
@@ -97,7 +95,6 @@ class RemoteDocker(Part):
                 self._attachments.run(),
                 self._attachments.containers.run(),
                 self._docker.follow(),
-                self._settling.run(),
             )
             parts = [tasks.create_task(work) for work in works]
             await relay.ended.wait()

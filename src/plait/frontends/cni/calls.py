@@ -26,9 +26,10 @@ from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of
-from plait.intent import IntentError, NotUp
+from plait.intent import Intent, IntentError, NotUp
 from plait.intent.errors import Stale
 from plait.net import links
+from plait.store import keys
 from plait.store.api import StoreError
 
 Document = dict[str, Any]
@@ -114,11 +115,16 @@ class Cni(Part):
         if awaited := self._site.engine.gate.awaited:
             reason = f"the agent is starting, and waits for {', '.join(sorted(awaited))}"
             raise CniError(ErrorCode.NOT_AVAILABLE, reason)
-        try:
-            intent = (self._site.intent if config.kubernetes else self._site.own.newest)(config.project)
+
+        async def look_up(intent: Intent) -> None:
             await intent.networks.get(config.network or config.name)
             for group in config.groups:
                 await intent.groups.get(group)
+
+        try:
+            await self._site.transact(config.project, look_up)
+            if config.kubernetes:  # Its controller opens each pod's port in the store.
+                await self._site.store.get([keys.host(self._site.config.host)])
         except (IntentError, StoreError) as error:
             raise CniError(ErrorCode.NOT_AVAILABLE, str(error)) from None
 

@@ -187,7 +187,6 @@ class ConnectivityTester(Part):
                 yield namespace, await self._attachments.attach(key, wanted)
             finally:
                 await self._attachments.detach(key)
-                self._site.forget(project_of(request.id))
 
     async def _probe(
         self, request: Request, namespace: PrivateNamespace, client: Attached

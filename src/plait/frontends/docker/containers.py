@@ -112,7 +112,6 @@ class ContainerFollower:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
             group.create_task(self._follow_services())
-            group.create_task(self._service_labels.run())
 
     async def note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""
@@ -131,11 +130,11 @@ class ContainerFollower:
                             self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
                         elif event.container is not None:
-                            await self._on_event(event.container, event)
+                            self._on_event(event.container, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
                         elif event.kind == "service":
-                            await self._write_service_labels()
+                            self._service_labels.write_later()
                 log.info("Docker has ended, waiting for it")
             except (*_TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
@@ -159,14 +158,7 @@ class ContainerFollower:
             else:
                 faults.clear(_ENGINE)
 
-    async def _write_service_labels(self) -> None:
-        """A swarm's manager needs the store for this, and its own containers must not wait."""
-        try:
-            await self._service_labels.write()
-        except StoreError:
-            self._service_labels.write_later()
-
-    async def _on_event(self, id: str, event: DockerEvent) -> None:
+    def _on_event(self, id: str, event: DockerEvent) -> None:
         if event.kind == "network" and id not in self._started:
             return  # The event of its start follows, or that of its end has come.
         if event.kind == "container" and "name" in event.actor.attributes:
@@ -176,15 +168,15 @@ class ContainerFollower:
             self._signals.pop(id, None)
         elif event.signal is not None:
             self._signals.setdefault(id, set()).add(event.signal)
-            await self._drain(id)
+            self._drain(id)
         self._inspect_later(id)
 
-    async def _drain(self, id: str) -> None:
+    def _drain(self, id: str) -> None:
         """Drain a container that has received its stop signal, because its inspection may take too long."""
         record = self._reconciler.record(self._guests[id].owner if id in self._guests else id)
         if record and id in self._running and self._readiness(self._running[id]) is Readiness.STOPPING:
             members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
-            await self._reconciler.put(replace(record, members=tuple(members)))
+            self._reconciler.put_later(replace(record, members=tuple(members)))
 
     def _readiness(self, container: Container) -> Readiness:
         if not container.state.is_healthy:
@@ -218,7 +210,7 @@ class ContainerFollower:
 
     async def _inspect_all(self) -> None:
         search = await self._leftovers.existing()
-        await self._write_service_labels()
+        self._service_labels.write_later()
         self._networks.know(await self._engine.networks())
         listed = await self._engine.containers()
         self._titles = {container.id: container.title for container in listed}

@@ -22,7 +22,6 @@ from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from ipaddress import ip_network
 from math import inf
 
 from plait.agent.frontend import Site
@@ -30,6 +29,7 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.protocol import Interface, interface_prefix
+from plait.frontends.docker.routes import Sibling, plan_routes
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
 from plait.frontends.publishing import network_has_egress
@@ -39,9 +39,7 @@ from plait.intent.ports.port_spec import PortSettings
 from plait.model import addresses, checks
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, OtherNames, Port
-from plait.model.host_address import any_resolver
 from plait.model.host_uplink import DEVICE
-from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.net.links import LinkUnusable, Route
 from plait.store import keys
@@ -61,7 +59,7 @@ class _State(Enum):
     CREATED = auto()
     JOINED = auto()
     INHERITED = auto()
-    """An earlier agent has created it, so the groups in its options are not known."""
+    """An earlier agent has created it. Unless it has joined, the groups in its options are lost."""
 
 
 @dataclass(slots=True)
@@ -69,6 +67,7 @@ class _Endpoint:
     """An attachment. `preferred`: its container's former addresses. `groups`: the ids in its options.
 
     `interface_name`: the one in its options. `revoked_at`: when Docker last revoked its published ports.
+    `routes`: those that this agent has given it.
     """
 
     key: str
@@ -78,6 +77,7 @@ class _Endpoint:
     groups: tuple[str, ...] = ()
     interface_name: str = ""
     revoked_at: float = -inf
+    routes: list[Route] | None = None
     has_begun: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -123,7 +123,9 @@ class DockerEndpoints:
         """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
         docker = await self._networks.get(network)
         if any(":" in pool.prefix for pool in docker.pools):
-            found = await self._site.nearest(docker.project, docker.network).networks.get(docker.network)
+            found = await self._site.transact(
+                docker.project, lambda intent: intent.networks.get(docker.network)
+            )
             refuse_small_mtu(self._site.engine.view, found)
 
     async def reserve(self, pool_id: str, address: str, mac: str) -> str:
@@ -148,7 +150,7 @@ class DockerEndpoints:
         if port is None:
             subnets = (pool.subnet,) if asked is None else ()
             port = await self._create_port(docker, mac, (asked,) if asked else (), subnets)
-        elif self._has_endpoint(key, port):
+        elif self._has_endpoint(key):
             raise _duplicate_mac(mac)
         if (fixed := _find_address(port, pool, asked)) is None:
             preferred = self._by_key[key].preferred if key in self._by_key else ()
@@ -172,9 +174,9 @@ class DockerEndpoints:
                 return
             owner = self._own.records.items.get(keys.address(pool.subnet, address))
             if owner is not None and (port := self._own.records.port(owner.value.decode())) is not None:
-                has_link = port.device is not None and await self._site.links.exists(port.device)
-                if not (_has_joined(port) and has_link):
-                    await self.detach(key_of(port.network, port.mac))
+                key = key_of(port.network, port.mac)
+                if await self._existing_port(key) is None or not self._has_joined(key):
+                    await self.detach(key)
 
     async def create(
         self,
@@ -194,7 +196,7 @@ class DockerEndpoints:
         async def group_ids(intent: Intent) -> tuple[str, ...]:
             return tuple([(await intent.groups.get(name)).id for name in groups])
 
-        filtering = await self._own.locally(docker.project, group_ids)
+        filtering = await self._site.transact(docker.project, group_ids)
         mac = checks.mac(wanted.mac_address) if wanted.mac_address else addresses.mac_of(endpoint)
         key, id = key_of(docker.network, mac), _short_id(endpoint)
         asked = tuple(
@@ -202,7 +204,7 @@ class DockerEndpoints:
         )
         port = await self._existing_port(key) or await self._create_port(docker, mac, asked, ())
         is_known = self._key_of(endpoint) == key
-        if not is_known and self._has_endpoint(key, port):
+        if not is_known and self._has_endpoint(key):
             raise _duplicate_mac(mac)
         if missing := set(asked) - set(port.ips):
             raise IntentError(
@@ -214,7 +216,7 @@ class DockerEndpoints:
                 await self._attachments.mark(key, id)
             except LinkUnusable as error:
                 raise LinkUnusable(self._own.lost.get(port.id, str(error))) from None
-        if not _has_joined(port):
+        if not self._has_joined(key):
             self._by_id[id] = self._by_key[key] = _Endpoint(
                 key, _State.CREATED, port.id, groups=filtering, interface_name=interface_name
             )
@@ -232,11 +234,11 @@ class DockerEndpoints:
         """
         id, port = _short_id(endpoint), await self.port(endpoint)
         known = self._by_id.get(id)
-        if known is None or port is None or (known.state is _State.INHERITED and not _has_joined(port)):
+        if known is None or port is None or known.state is _State.INHERITED:
             reason = self._own.lost.get(known.port if known else "", f"endpoint {id!r} is not known here")
             raise NotFound(reason, "start its container again")
         begun = port
-        if not _has_joined(port):
+        if known.state is not _State.JOINED:
             # It comes up while the container's name and DNS servers become known.
             settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
             if known.groups or groups:
@@ -245,57 +247,32 @@ class DockerEndpoints:
         known.state = _State.JOINED
         return await self._attachments.finish(known.key, port, begun=begun)
 
-    async def routes_inside(self, attached: Attached, networks: AbstractSet[str | None]) -> list[Route]:
-        """Return routes to all that a network without egress reaches, instead of its default routes.
+    async def routes(
+        self, attached: Attached, others: AbstractSet[str | None], *, is_gateway: bool
+    ) -> list[Route]:
+        """Return the routes of an endpoint that has joined. Raises StoreError, OSError.
 
-        Such a network reaches the subnets of its routers. Docker refuses a second
-        route to the same destination, and a route to one of the container's networks: `networks` are the
-        Docker networks that the container may have besides (None: any). Raises StoreError, OSError.
+        `others`: the Docker networks that its container may have besides (None: any).
         """
-        view = self._site.engine.view
-        others = self._other_ports(attached.port)
-        known = [
-            config.inside for port in others if (config := interface_config(Lens(view), port)) is not None
-        ]
-        dockers = [docker for docker in await self._networks.all() if {None, docker.id} & networks]
-        taken = [
-            *(route.destination for routes in known for route in routes),
-            *(pool.prefix for docker in dockers for pool in docker.pools),
-            # Bridges of Docker's own, among others.
-            *(
-                reached.prefix
-                for reached in await self._site.links.reached()
-                if reached.is_on_link and reached.device != DEVICE
-            ),
-        ]
-        spans = [span(prefix) for prefix in taken]
-        free = [
-            route
-            for route in attached.config.inside
-            if not any(span(route.destination).overlaps(used) for used in spans)
-        ]
-        return list({route.destination: route for route in free}.values())
-
-    async def route_to_resolver(self, attached: Attached, *, lacks_egress: bool) -> list[Route]:
-        """Return the route to the host's resolver, if this endpoint is to have it. Raises StoreError.
-
-        A bridge or a VPN may take the default route at any time, so a container's first endpoint has it. So
-        does its first one without egress, by a longer prefix: Docker refuses the same destination twice.
-        """
-        others = self._other_ports(attached.port)
-        if others and not lacks_egress:
-            return []
-        have_egress = [await network_has_egress(self._site, port.project, port.network) for port in others]
-        # One route is enough, and that of IPv4 comes first: a container may have IPv6 turned off.
-        for gateway in attached.config.gateways[:1] if all(have_egress) else ():
-            resolver = ip_network(any_resolver(version=6 if ":" in gateway else 4))
-            return [Route(str(resolver if lacks_egress else resolver.supernet()), gateway)]
-        return []
-
-    def _other_ports(self, port: Port) -> list[Port]:
-        """Return the other ports of a port's container."""
-        beside = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
-        return [other for other in beside if isinstance(other, Port) and other.id != port.id]
+        view, own, siblings, on_link = self._site.engine.view, attached.port, [], list[str]()
+        for port in list(view.members("ports of namespace", own.namespace or "").values()):
+            if (
+                isinstance(port, Port)
+                and port.id != own.id
+                and (config := interface_config(Lens(view), port))
+            ):
+                known = self._by_key.get(key_of(port.network, port.mac))
+                has_egress = await network_has_egress(self._site, port.project, port.network)
+                siblings.append(Sibling(config, has_egress, known.routes if known else None))
+        if not is_gateway and attached.config.inside:
+            dockers = [docker for docker in await self._networks.all() if {None, docker.id} & others]
+            on_link += (pool.prefix for docker in dockers for pool in docker.pools)
+            reached = await self._site.links.reached()  # Bridges of Docker's own, among others.
+            on_link += (route.prefix for route in reached if route.is_on_link and route.device != DEVICE)
+        routes = plan_routes(attached.config, siblings, on_link, is_gateway=is_gateway)
+        if known := self._by_key.get(key_of(own.network, own.mac)):
+            known.routes = routes
+        return routes
 
     async def port(self, endpoint: str) -> Port | None:
         """Return the endpoint's port, if it has one. Raises StoreError."""
@@ -350,7 +327,13 @@ class DockerEndpoints:
     async def _existing_port(self, key: str) -> Port | None:
         """Return the port of an attachment that has its link."""
         has_link = await self._site.links.exists(self._attachments.device_of(key))
-        return await self._attachments.port(key) if has_link else None
+        port = await self._attachments.port(key) if has_link else None
+        # Of an earlier agent's `Join`, only the port's name is left.
+        if port is not None and port.name != port.id:
+            known = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+            if known.state is _State.INHERITED:
+                known.state = _State.JOINED
+        return port
 
     async def _former_addresses(self, docker: DockerNetwork) -> tuple[str, ...]:
         """Return the addresses that the starting container had in a network before.
@@ -405,9 +388,12 @@ class DockerEndpoints:
             by_version[subnet.version] = f"{fixed.address}/{checks.prefix(subnet.prefix).prefixlen}"
         return by_version
 
-    def _has_endpoint(self, key: str, port: Port) -> bool:
+    def _has_endpoint(self, key: str) -> bool:
         """Whether Docker knows an endpoint at this attachment."""
-        return _has_joined(port) or (key in self._by_key and self._by_key[key].state is not _State.ADDRESSED)
+        return key in self._by_key and self._by_key[key].state is not _State.ADDRESSED
+
+    def _has_joined(self, key: str) -> bool:
+        return key in self._by_key and self._by_key[key].state is _State.JOINED
 
     def _key_of(self, endpoint: str) -> str | None:
         """Return the endpoint's attachment."""
@@ -416,7 +402,8 @@ class DockerEndpoints:
             # Earlier versions kept the id as the port's host name.
             for port in self._site.engine.view.all(Port):
                 if port.hostname == _NAMED + id:
-                    self._by_id[id] = _Endpoint(key_of(port.network, port.mac), _State.INHERITED)
+                    key = key_of(port.network, port.mac)
+                    self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
         return self._by_id[id].key if id in self._by_id else None
 
 
@@ -432,11 +419,6 @@ def _interface(device: str) -> str:
 def _short_id(endpoint: str) -> str:
     """Return an id as Docker shows it."""
     return endpoint[:12]
-
-
-def _has_joined(port: Port) -> bool:
-    """Whether the container has the endpoint: until then its port has no name but its id."""
-    return port.name != port.id
 
 
 def _duplicate_mac(mac: str) -> Taken:

@@ -234,11 +234,14 @@ class DockerNetworks:
         for pool in request.pools:
             _check_pool(pool)
         requested = options.read(request.driver_options)
+        await self._own.stored()  # The removal of a former network of this name comes first.
         try:
             work = partial(self._provide, request=request, requested=requested)
-            await self._own.for_all_hosts(requested.project, work)
-        except NeedsStore as error:
+            await self._site.transact(requested.project, work)
+        except StoreUnavailable as error:
             raise StoreUnavailable(f"a new or changed network needs the store, but {error}") from None
+        await self._own.stored()
+        await self._own.sync()
 
     async def _provide(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
         """In the replica this succeeds only for a network that is as requested already."""
@@ -300,7 +303,7 @@ class DockerNetworks:
         """
         network = self._own.records.find(Network, keys.network(docker.network))
         if docker.is_internal and network is not None:
-            await keep_in(self._own.newest(docker.project), network)
+            await self._site.transact(docker.project, partial(keep_in, network=network))
 
     async def remove(self, id: str) -> None:
         """Remove a Docker network; a network made for Docker alone is removed with its last Docker network.
@@ -311,10 +314,10 @@ class DockerNetworks:
             self._own.records.change({keys.docker(self._host, id): None})
             await self._own.stored()
 
-    async def _release_network(self, docker: DockerNetwork) -> None:
+    async def _release_network(self, intent: Intent, docker: DockerNetwork) -> None:
         if docker.is_made:
-            await retract(self._site.intent(docker.project), docker)
-            await give_up(self._site.intent(docker.project), docker.network, is_made=True)
+            await retract(intent, docker)
+            await give_up(intent, docker.network, is_made=True)
 
     async def any_has_egress(self, ids: AbstractSet[str | None]) -> bool:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""
@@ -340,10 +343,10 @@ class DockerNetworks:
 
     async def _named_subnet(self, requested: NetworkOptions, *, version: int) -> Subnet | None:
         """The first subnet of that family of the network that is named, if there is one."""
-        if requested.network is None:
+        if (name := requested.network) is None:
             return None
         try:
-            subnets = await self._own.newest(requested.project).subnets.list(requested.network)
+            subnets = await self._site.transact(requested.project, lambda intent: intent.subnets.list(name))
         except NotFound:
             return None
         return next((subnet for subnet in subnets if subnet.version == version), None)

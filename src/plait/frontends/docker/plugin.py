@@ -5,8 +5,8 @@ Rule 2: every call may come twice, or never; what never came is found by `contai
 Rule 3: a refusal is one line for people, in the field where Docker looks for it.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -54,7 +54,6 @@ from plait.frontends.docker.starting import (
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_pool
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import common_groups, read_member
-from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.http import serving
 from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
@@ -63,9 +62,9 @@ from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
+from plait.model.entities import Subnet
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
-from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError, StoreUnavailable
 
@@ -97,9 +96,9 @@ class DockerPlugin(Part):
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
         self.swarm = SwarmPools(site.store)
-        self.service_labels = ServiceLabels(site, self._engine)
+        self.service_labels = ServiceLabels(site, self._engine, self._reconciler.queue)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
-        self._reconciler.tasks = swarm.SwarmServices(site, self._engine, self.networks)
+        self._reconciler.tasks = swarm.SwarmServices(self._engine, self.networks)
         self._containers = ContainerFollower(
             site,
             attachments,
@@ -110,7 +109,6 @@ class DockerPlugin(Part):
             self._refused,
             self._published,
         )
-        self._groups_changed = asyncio.Event()
         site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
@@ -142,26 +140,21 @@ class DockerPlugin(Part):
 
     async def follow(self) -> None:
         """Follow containers, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._containers.run())
-            group.create_task(self._keep_closed_groups())
+        self._reconciler.queue.add("", self._provide_closed_groups)
+        await self._containers.run()
 
-    async def _keep_closed_groups(self) -> None:
+    async def _provide_closed_groups(self, _: str) -> bool:
         """Create the group that closes ports in each project with groups, before the store may be lost."""
-        own_ports, changed = self._site.own, self._groups_changed
-        await own_ports.replica.ready.wait()
-        async for retry in Retry():
-            changed.clear()
-            with suppress(StoreError, IntentError):
-                for docker in await self.networks.all():
-                    if self._reconciler.facts(docker.project, docker.network).groups:
-                        await own_ports.ensure(docker.project, closed_group)
-                retry.succeeded()
-                await changed.wait()
+        with suppress(IntentError):
+            for docker in await self.networks.all():
+                if self._reconciler.facts(docker.project, docker.network).groups:
+                    await self._site.transact(docker.project, closed_group)
+            return True
+        return False
 
     def _records_changed(self, changed: Collection[str]) -> None:
         if any(key.startswith((keys.GROUPS, keys.DOCKER)) for key in changed):
-            self._groups_changed.set()
+            self._reconciler.queue.add("", self._provide_closed_groups)
 
     async def answer_swarm(self, path: str, body: bytes) -> HttpResponse:
         """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
@@ -276,30 +269,25 @@ class DockerPlugin(Part):
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
         facts = self._reconciler.facts(docker.project, docker.network)
-        has_egress = not docker.has_docker_gateway and await self._may_be_egress(docker, publishes=True)
+        has_egress = not docker.has_docker_gateway and await has_router_egress(
+            self._site, docker.project, docker.network, docker.external
+        )
         starting = await self._starting.candidates(
             docker.id, request.sandbox_key, self.networks.names, facts, by_networks=not has_egress
         )
         if (groups := await self._first_groups(docker, starting)) is None:
             try:
-                groups = {await self._site.own.ensure(docker.project, closed_group)}
+                groups = {await self._site.transact(docker.project, closed_group)}
             except StoreUnavailable as error:
                 raise StoreUnavailable(
                     f"a project's first security group needs the store, but {error}"
                 ) from None
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
-        gateways, routes = attached.config.gateways, attached.config.end.routes
-        routes = tuple(route for route in routes if route.gateway not in gateways)
         others = other_networks(starting, docker.id, self.networks.names)
         publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
-        may_be_egress = (
-            has_egress or docker.has_docker_gateway or await self._may_be_egress(docker, publishes=publishes)
-        )
-        lacks_egress = not may_be_egress and await self.networks.any_has_egress(others)
-        routes += tuple(await self.endpoints.route_to_resolver(attached, lacks_egress=lacks_egress))
-        if lacks_egress or docker.has_docker_gateway:
-            # Docker has containers leave by the network whose name sorts first, if it has a gateway.
-            gateways, routes = (), (*routes, *await self.endpoints.routes_inside(attached, others))
+        is_gateway = has_egress or await self._is_gateway(docker, others, publishes=publishes)
+        gateways = attached.config.gateways if is_gateway else ()
+        routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
         interface = self.endpoints.interface(attached)
         if (mtu_bytes := attached.config.end.mtu_bytes) is not None:
             await self._site.links.set_mtu(interface, mtu_bytes)
@@ -308,7 +296,6 @@ class DockerPlugin(Part):
                 "SrcName": interface,
                 "DstPrefix": self.endpoints.prefix_of(request.endpoint_id),
             },
-            # An internal network has a gateway, too, because DNS queries pass through it.
             "Gateway": next((gateway for gateway in gateways if ":" not in gateway), ""),
             "GatewayIPv6": next((gateway for gateway in gateways if ":" in gateway), ""),
             "StaticRoutes": [
@@ -327,7 +314,7 @@ class DockerPlugin(Part):
         While Docker itself starts, it starts only containers that have run before. If one of them had a
         filter, the project has a group.
         """
-        own_ports, facts = self._site.own, partial(self._reconciler.facts, docker.project, docker.network)
+        facts = partial(self._reconciler.facts, docker.project, docker.network)
         if docker.id in self.networks.mislabelled:
             return None
         if starting is None:
@@ -338,23 +325,23 @@ class DockerPlugin(Part):
                 return None
             member = read_member(listed.title, listed.labels or {}, of_service)
             candidates.append((member, labels.workload_of(listed.labels or {}, listed.title)))
-        if len(domains := {member.settings.domains for member, _ in candidates}) == 1:
+        if len({member.settings.domains for member, _ in candidates}) == 1:
             with suppress(IntentError, Invalid, StoreError):
-                await own_ports.ensure(docker.project, partial(groups_for, destinations=domains.pop()))
-        await own_ports.loaded()
-        known = facts()
-        try:
-            for member, _ in candidates:
-                known.groups_asked(member.settings)
-        except IntentError:
-            await own_ports.refresh()  # The watch may be behind the command that created the group.
-            known = facts()
-        return common_groups(candidates, known)
+                await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)
+        return common_groups(candidates, facts())
 
-    async def _may_be_egress(self, docker: DockerNetwork, *, publishes: bool) -> bool:
-        """Whether a container may leave by this network. A physical gateway publishes no ports."""
-        leads = has_router_egress if publishes else network_has_egress
-        return await leads(self._site, docker.project, docker.network, docker.external)
+    async def _is_gateway(
+        self, docker: DockerNetwork, others: AbstractSet[str | None], *, publishes: bool
+    ) -> bool:
+        """Whether a network that no router gives egress names a gateway: see `routes.py`."""
+        subnets = self._site.own.records.find_all(Subnet, keys.subnet.prefix(docker.network))
+        has_appliance = any(subnet.routes or subnet.has_gateway_port for subnet in subnets)
+        if docker.has_docker_gateway or (docker.is_internal and not has_appliance):
+            return False
+        # A physical gateway publishes no ports.
+        if not publishes and await network_has_egress(self._site, docker.project, docker.network):
+            return True
+        return not await self.networks.any_has_egress(others)
 
     async def _publish(self, request: EndpointRequest) -> Reply:
         if request.published:

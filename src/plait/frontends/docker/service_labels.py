@@ -12,7 +12,6 @@ Rule 2: a record has only labels that may be meant for Plait, so most swarms hav
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import suppress
 
 import msgspec
 import structlog
@@ -20,12 +19,12 @@ import structlog
 from plait.agent.frontend import Site
 from plait.frontends.docker.engine import DockerEngine
 from plait.frontends.engines import labels
+from plait.frontends.engines.work_queue import WorkQueue
 from plait.frontends.http import HttpError
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import Stale
-from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import ABSENT, Compare, Delete, KeyAt, Put, StoreError, Write
+from plait.store.api import ABSENT, Compare, Delete, KeyAt, Put, Write
 
 log = structlog.get_logger("plait.docker")
 
@@ -41,28 +40,25 @@ _Record = dict[str, dict[str, str]]
 class ServiceLabels:
     """Writes the labels of a swarm's services to the store, and reads them for tasks."""
 
-    def __init__(self, site: Site, engine: DockerEngine) -> None:
+    def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue) -> None:
         self._store = site.store
         self._engine = engine
-        self._is_late = asyncio.Event()
-
-    async def run(self) -> None:
-        """For ever: ask Docker again for labels that it could not give when a task needed them."""
-        while await self._is_late.wait():
-            async for _ in Retry():
-                with suppress(StoreError):
-                    if await self.write():
-                        break
-            self._is_late.clear()
+        self._queue = queue
 
     def write_later(self) -> None:
-        self._is_late.set()
+        """Write the labels as soon as Docker and the store answer."""
+        self._queue.add("", self._write_again)
+
+    async def _write_again(self, _: str) -> bool:
+        if not await self.write():
+            raise TimeoutError("Docker has not answered")
+        return True
 
     async def write_for_task(self) -> None:
         """Write the labels that a new task may have, or that they are unknown. Raises StoreError."""
         if not await self.write():
             await self._store.commit((), (Put(keys.UNREAD_SERVICE_LABELS, b"{}"),))
-            self._is_late.set()
+            self.write_later()
 
     async def write(self) -> bool:
         """Write the labels of all services, if this host is a manager; return whether Docker answered.

@@ -39,7 +39,7 @@ from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Port, Subnet
+from plait.model.entities import Network, Port, Subnet
 from plait.model.services import Readiness, Service
 from plait.net.host_links import HostLinks
 from plait.retry import Retry
@@ -165,14 +165,13 @@ async def note(store: Store, prefix: str, address: str, service: Service) -> Non
 async def check(site: Site, request: NetworkRequest) -> None:
     """Raises IntentError, Invalid if hosts could not have the network: managers refuse it at once."""
     requested = options.read(request.options or {})
-    if requested.network is None:
+    if (name := requested.network) is None:
         return
     try:
-        there = [
-            subnet.prefix for subnet in await site.intent(requested.project).subnets.list(requested.network)
-        ]
+        subnets = await site.transact(requested.project, lambda intent: intent.subnets.list(name))
     except NotFound:
         return
+    there = [subnet.prefix for subnet in subnets]
     missing = [pool.pool for pool in request.pools if pool.pool not in there]
     if there and missing:
         raise IntentError(
@@ -203,23 +202,29 @@ def settings_of(task: Container) -> ContainerSettings | None:
 class SwarmServices:
     """See `TaskServices`."""
 
-    site: Site
     engine: DockerEngine
     networks: networks.DockerNetworks
 
-    async def labelled(self, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings) -> Service:
-        return await service_for(self.site, await self.networks.get(endpoint.engine_network), port, settings)
+    async def labelled(
+        self, intent: Intent, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings
+    ) -> Service:
+        return await service_for(intent, await self.networks.get(endpoint.engine_network), port, settings)
 
-    async def virtual(self, endpoint: ContainerEndpoint, port: Port, task: Member) -> Service | None:
+    async def virtual(self, intent: Intent, endpoint: ContainerEndpoint, task: Member) -> Service | None:
         docker, settings = await self.networks.get(endpoint.engine_network), task.swarm_service
         assert settings is not None
-        service = await find(self.site, port, name := settings.service or "")
+        network, name = await intent.networks.get(docker.network), settings.service or ""
+        service = await serving.find(intent, called(name, network.name))
         may_create = service is None and task.readiness is Readiness.READY
         if may_create and (address := await self._virtual_address(docker.id, name)):
-            service = await create(self.site, docker, settings, address)
+            # The managers release a removed service's address before its tasks have ended.
+            given = await intent.store.get([keys.swarm(pool.prefix, address) for pool in docker.pools])
+            service = await create(intent, network, settings, address) if given.items else None
         if service is None or not settings.ports:
             return None
-        await note_service(self.site, docker, service)
+        prefixes = {pool.subnet: pool.prefix for pool in docker.pools}
+        for fixed in service.addresses:
+            await note(intent.store, prefixes[fixed.subnet], fixed.address, service)
         return service
 
     async def _virtual_address(self, network: str, service: str) -> str | None:
@@ -231,16 +236,7 @@ class SwarmServices:
         return None
 
 
-async def find(site: Site, port: Port, name: str) -> Service | None:
-    """Return the service at the virtual address of a swarm's service in the port's network.
-
-    Raises IntentError, StoreError.
-    """
-    intent = site.intent(port.project)
-    return await serving.find(intent, called(name, (await intent.networks.get(port.network)).name))
-
-
-async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings, address: str) -> Service:
+async def create(intent: Intent, network: Network, settings: ContainerSettings, address: str) -> Service:
     """Create the service at a task's virtual address, unless another task was faster.
 
     It is found by its name in Docker. Raises IntentError, Invalid, StoreError.
@@ -251,8 +247,6 @@ async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings,
             f"service {name!r} does not answer at its address {address}, because its image exposes no port",
             "add EXPOSE to the image, or create the service with '--endpoint-mode dnsrr'",
         )
-    intent = site.intent(docker.project)
-    network = await intent.networks.get(docker.network)
     spec = ServiceSpec(
         name=called(name, network.name),
         network=network.id,
@@ -270,19 +264,14 @@ async def create(site: Site, docker: DockerNetwork, settings: ContainerSettings,
     return service
 
 
-async def note_service(site: Site, docker: DockerNetwork, service: Service) -> None:
-    """Have the service removed when the swarm releases its address. Raises StoreError."""
-    prefixes = {pool.subnet: pool.prefix for pool in docker.pools}
-    for fixed in service.addresses:
-        await note(site.store, prefixes[fixed.subnet], fixed.address, service)
-
-
-async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: ContainerSettings) -> Service:
+async def service_for(
+    intent: Intent, docker: DockerNetwork, port: Port, settings: ContainerSettings
+) -> Service:
     """As `serving.service_for`, for a task: a service that its labels create has an address of the swarm's.
 
     Managers give addresses without asking what else is in the network: any other would be given twice.
     """
-    intent, given = site.intent(docker.project), SwarmPools(site.store)
+    given = SwarmPools(intent.store)
     if not docker.pools or await serving.find_service(intent, port, settings.service or "") is not None:
         return await serving.service_for(intent, port, settings)
     prefix = docker.pools[0].prefix
@@ -292,7 +281,7 @@ async def service_for(site: Site, docker: DockerNetwork, port: Port, settings: C
     finally:
         service = await serving.find_service(intent, port, settings.service or "")
         if service is not None and address in service.ips:
-            await note(site.store, prefix, address, service)
+            await note(intent.store, prefix, address, service)
         else:
             # A task on another host was faster, or it can't be.
             await given.release(OF_SWARM + prefix, address)

@@ -3,24 +3,20 @@
 Unlike Docker's, such a container is refused if one of its labels is, and then nothing is left of it.
 """
 
-from functools import partial
-
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.attachment_spec import Attached, AttachmentSpec
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, free_names
-from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import ContainerSettings
-from plait.intent import Intent, PortSpec
 from plait.model.entities import Network
 
 
 async def network_of(site: Site, wanted: AttachmentSpec) -> Network:
     """Return a container's network. Only its first use needs the store. Raises NotFound, StoreError."""
     if wanted.port.pod is not None:
-        return await site.intent(wanted.project).networks.get(wanted.port.network)
+        return await site.transact(wanted.project, lambda intent: intent.networks.get(wanted.port.network))
     return await site.own.use_network(wanted.project, wanted.port.network)
 
 
@@ -33,20 +29,16 @@ async def attach(
     own, reconciler = site.own, attachments.containers
     network = await network_of(site, wanted)
     settings = replace(settings, groups=(*wanted.port.groups, *settings.groups))
-    await own.ensure(wanted.project, partial(groups_for, destinations=settings.domains))
-
-    async def filtered(intent: Intent) -> PortSpec:
-        facts = reconciler.facts(intent.project, network.id)
-        labelled = facts.groups_asked(settings)
-        return replace(
-            wanted.port,
-            groups=tuple(sorted(labelled | facts.groups_naming(settings.workload))),
-            aliases=free_names(wanted.port.aliases, facts, settings),
-            workload=settings.workload,
-            labelled=tuple(sorted(labelled)) if settings.workload else (),
-        )
-
-    spec = await own.locally(wanted.project, filtered)
+    await reconciler.provide_groups(wanted.project, settings)
+    facts = reconciler.facts(wanted.project, network.id)
+    labelled = facts.groups_asked(settings)
+    spec = replace(
+        wanted.port,
+        groups=tuple(sorted(labelled | facts.groups_naming(settings.workload))),
+        aliases=free_names(wanted.port.aliases, facts, settings),
+        workload=settings.workload,
+        labelled=tuple(sorted(labelled)) if settings.workload else (),
+    )
     attached = await attachments.attach(key, replace(wanted, port=spec, is_owned=True))
     port, id = attached.port, attached.port.namespace or key
     member = Member(name=next(iter(wanted.port.aliases), port.name))
@@ -57,9 +49,7 @@ async def attach(
     endpoint = ContainerEndpoint(port=port.id, project=port.project, network=network.id, options=settings)
     try:
         refusals = await reconciler.put(replace(new, endpoints=(*others, endpoint)))
-        if not refusals and await (own.stored() if reconciler.lacks_services(id) else own.shared()):
-            refusals = await reconciler.store(id)
-        for error in refusals.values():
+        for error in (refusals or await reconciler.shared(id)).values():
             raise error
     except BaseException:
         await attachments.detach(key)

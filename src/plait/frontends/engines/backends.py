@@ -11,7 +11,6 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.agent.replica.pending import Pending
 from plait.frontends.engines import labels, serving
 from plait.frontends.engines.containers import (
     REFUSED,
@@ -22,22 +21,25 @@ from plait.frontends.engines.containers import (
     problem_of,
 )
 from plait.frontends.engines.labels import ContainerSettings
-from plait.intent import IntentError, NotFound
+from plait.intent import Intent, IntentError, NotFound
 from plait.intent.services import backend_spec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.messages import Message
 from plait.model.services import Backend, Declaration, Readiness, Service
 from plait.store import keys
+from plait.store.api import Store
 
 
 class TaskServices(Protocol):
     """The services of a swarm's tasks, whose addresses the swarm assigns."""
 
-    async def labelled(self, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings) -> Service:
+    async def labelled(
+        self, intent: Intent, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings
+    ) -> Service:
         """As `serving.service_for`."""
 
-    async def virtual(self, endpoint: ContainerEndpoint, port: Port, task: Member) -> Service | None:
+    async def virtual(self, intent: Intent, endpoint: ContainerEndpoint, task: Member) -> Service | None:
         """Return the service at the task's virtual address; None while there is none."""
 
 
@@ -68,11 +70,6 @@ def declared_backends(site: Site, plan: ContainerPlan) -> dict[str, Backend]:
         for service in records.values(keys.used.prefix(port.endpoint.port, Service.kind))
     }
     return {key: backend for key, backend in by_key.items() if backend and backend.declared}
-
-
-def pending_backends(site: Site, plan: ContainerPlan) -> dict[str, Pending]:
-    endings = tuple(f"/backend/{port.endpoint.port}" for port in plan.ports)
-    return {key: change for key, change in site.own.records.pending.items() if key.endswith(endings)}
 
 
 async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
@@ -133,14 +130,15 @@ async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint,
 class StoredBackends:
     """One attempt to give the store a container's backends, with their services and features."""
 
-    def __init__(self, site: Site, tasks: TaskServices | None) -> None:
+    def __init__(self, site: Site, store: Store, tasks: TaskServices | None) -> None:
         self.refusals = Refusals()
         self.joined: dict[tuple[str, str], str] = {}
         """The id of the port by the ids of a member and of its service."""
         self._site = site
+        self._store = store
         self._tasks = tasks
 
-    async def write(self, owner: Member, plan: ContainerPlan) -> None:
+    async def write(self, owner: Member, plan: ContainerPlan) -> Refusals:
         """Raises StoreError, and what `tasks` raises."""
         for asked in plan.backends:
             for endpoint in asked.endpoints if asked.settings.service is not None else ():
@@ -156,7 +154,12 @@ class StoredBackends:
                 with self.refusals.noted(owner):
                     await self._join_virtual(owner, endpoint)
             with self.refusals.noted(owner):
-                await serving.withdraw(self._site, port_of(self._site, endpoint), self._services_at(endpoint))
+                port = port_of(self._site, endpoint)
+                await serving.withdraw(self._intent(port.project), port, self._services_at(endpoint))
+        return self.refusals
+
+    def _intent(self, project: str) -> Intent:
+        return Intent(self._store, project=project)
 
     def _services_at(self, endpoint: ContainerEndpoint) -> set[str]:
         return {service for (_, service), port in self.joined.items() if port == endpoint.port}
@@ -175,7 +178,7 @@ class StoredBackends:
 
         for name, text in asked.settings.of_features:
             await labels.feature_label(name).apply(
-                self._site.intent(project), text, asked.settings, [*by_port], join
+                self._intent(project), text, asked.settings, [*by_port], join
             )
 
     async def _join_service(
@@ -183,15 +186,15 @@ class StoredBackends:
     ) -> Service:
         port = port_of(self._site, endpoint)
         if member.swarm_service is not None and self._tasks is not None:
-            service = await self._tasks.labelled(endpoint, port, settings)
+            service = await self._tasks.labelled(self._intent(port.project), endpoint, port, settings)
         else:
-            service = await serving.service_for(self._site.intent(port.project), port, settings)
+            service = await serving.service_for(self._intent(port.project), port, settings)
         await self._add_backend(member, endpoint, service, settings)
         return service
 
     async def _join_virtual(self, task: Member, endpoint: ContainerEndpoint) -> None:
         if task.swarm_service is not None and self._tasks is not None:
-            service = await self._tasks.virtual(endpoint, port_of(self._site, endpoint), task)
+            service = await self._tasks.virtual(self._intent(endpoint.project), endpoint, task)
             if service is not None:
                 await self._add_backend(task, endpoint, service, task.swarm_service)
 
@@ -205,5 +208,10 @@ class StoredBackends:
         self.joined[member.id, service.id] = endpoint.port
         port, readiness = port_of(self._site, endpoint), member.readiness or Readiness.UNREADY
         await serving.serve(
-            self._site, port, service, settings, external=endpoint.external, readiness=readiness
+            self._intent(port.project),
+            port,
+            service,
+            settings,
+            external=endpoint.external,
+            readiness=readiness,
         )

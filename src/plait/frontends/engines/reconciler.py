@@ -1,18 +1,17 @@
 """Puts the plans of this host's containers in force, for all engines.
 
-    an engine --put--> Container --plan--> the replica: groups, names, published ports, backends
-                                       +-> later, the store: services, HTTP routes, groups of domains
+    an engine --put--> Container --plan--> _apply, in the replica: groups, names, published ports, backends
+                                           _share, in the store: groups of domains, services, HTTP routes
 
+Both are steps of the queue, so a store that hangs delays nothing in the replica.
 The records are on disk, because podman and CNI describe a container only once. A refusal is repeated, because
 its cause may end without any event. A problem of the plan changes only with the record or the replica.
 """
 
-import asyncio
 import os
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -29,8 +28,10 @@ from plait.frontends.engines.containers import (
     problem_of,
 )
 from plait.frontends.engines.domain_groups import groups_for
-from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
-from plait.intent import IntentError, Taken
+from plait.frontends.engines.foreign_interfaces import foreign_interfaces
+from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
+from plait.intent import Intent, IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import fault_kinds
@@ -51,18 +52,14 @@ _CAUSES = (keys.GROUPS, keys.NETWORKS, keys.ROUTERS, keys.DOCKER)
 class _Tracked:
     """A container with its last plan. `unknown`: the names of its services that the replica lacks.
 
-    `problems` and `store_problems`: those of the last turns in the replica and in the store. `is_applied`:
-    another turn in the replica can change nothing.
+    `is_new`: no step has seen this record yet. `refusals`: those of the last attempt of each step.
     """
 
     container: Container
     plan: ContainerPlan = field(default_factory=lambda: ContainerPlan((), (), ()))
     unknown: Collection[str] = ()
-    problems: Collection[str] = ()
-    store_problems: Collection[str] = ()
-    is_applied: bool = False
-    applying: asyncio.Lock = field(default_factory=asyncio.Lock)
-    storing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_new: bool = False
+    refusals: dict[Step, Refusals] = field(default_factory=dict)
 
 
 class ContainerReconciler(Part):
@@ -71,7 +68,7 @@ class ContainerReconciler(Part):
     def __init__(self, site: Site) -> None:
         self.tasks: TaskServices | None = None
         self.queue = WorkQueue(site.engine.components)
-        self.has_new_namespace = asyncio.Event()
+        self.services = serving.ServiceReconciler(site, self.queue)
         self._site = site
         self._own = site.own
         self._records = site.own.records
@@ -94,24 +91,45 @@ class ContainerReconciler(Part):
         services = b" ".join(self._records.values(keys.service_on_network.prefix(network)).values())
         return NetworkFacts(project, list(filter(None, groups)), services.decode().split())
 
+    async def provide_groups(self, project: str, settings: ContainerSettings) -> None:
+        """Make `facts` have the groups that settings ask for. Raises IntentError, Invalid, StoreError."""
+
+        async def provide(intent: Intent) -> None:
+            await groups_for(intent, settings.domains)
+            for group in settings.groups:
+                await intent.groups.get(group)
+
+        await self._site.transact(project, provide)
+
     async def put(self, container: Container) -> Refusals:
-        """Replace a container's record, and apply it in the replica. Return the refusals there."""
-        if (known := self._tracked.get(container.id)) is not None and not known.plan.ports:
-            known.plan = self._plan(known.container)  # An earlier agent has applied it.
-        refusals = await self._apply(self._track(container), may_rename=True)
-        self._reconcile_later(container.id)
-        return refusals
+        """Replace a container's record, and wait until it is applied. Return the replica's refusals."""
+        self.put_later(container)
+        tracked = self._tracked[container.id]
+        tracked.is_new = True
+        await self.queue.attempt(container.id, self._apply)
+        return tracked.refusals.get(self._apply, Refusals())
 
     def put_later(self, container: Container) -> None:
         """Replace a container's record, and apply it soon."""
+        if (known := self._tracked.get(container.id)) is not None and not known.plan.ports:
+            known.plan = self._plan(known.container)  # An earlier agent has applied it.
         self._track(container)
-        self._reconcile_later(container.id)
+        self.queue.add(container.id, self._apply)
+
+    async def shared(self, id: str) -> Refusals:
+        """Wait for a store that answers, if a container depends on it. Return the store's refusals."""
+        tracked = self._tracked.get(id)
+        if tracked is None or not await (self._own.stored() if tracked.unknown else self._own.shared()):
+            return Refusals()
+        await self.queue.attempt(id, self._share)
+        return tracked.refusals.get(self._share, Refusals())
 
     def forget(self, id: str) -> None:
         """Drop a container that has ended."""
         self._tracked.pop(id, None)
         self._records.note(_NOTES, id, None)
-        self.queue.report(id, self._reconcile, ())
+        self.queue.report(id, self._apply, ())
+        self.queue.report(id, self._share, ())
         self._site.engine.faults.clear(f"labels of {id}")
         self._site.engine.faults.clear(f"{_MIXED} {id}")
 
@@ -124,17 +142,9 @@ class ContainerReconciler(Part):
             elif others != container.endpoints:
                 self.forget(container.id)
 
-    def lacks_services(self, id: str) -> bool:
-        """Whether a container's labels name a service that only the store can create."""
-        return id in self._tracked and bool(self._tracked[id].unknown)
-
-    def _track(self, container: Container) -> _Tracked:
-        if container.namespace and container.id not in self._tracked:
-            self.has_new_namespace.set()
-        tracked = self._tracked.setdefault(container.id, _Tracked(container))
-        tracked.container = container
+    def _track(self, container: Container) -> None:
+        self._tracked.setdefault(container.id, _Tracked(container)).container = container
         self._records.note(_NOTES, container.id, container)
-        return tracked
 
     def _warn_if_partly_filtered(self, container: Container) -> None:
         ports = filter(None, (self._records.port(endpoint.port) for endpoint in container.endpoints))
@@ -156,46 +166,59 @@ class ContainerReconciler(Part):
         networks = {endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present}
         return plan(replace(container, endpoints=present), networks)
 
-    async def _apply(self, tracked: _Tracked, *, may_rename: bool = False) -> Refusals:
-        async with tracked.applying:
-            container, refusals = tracked.container, Refusals()
-            owner, wanted = container.members[0], self._plan(container)
-            of_plan, problems = wanted.problems, list[str]()
-            if container.id in self._tracked:
-                warnings = (
-                    warning for member in container.members for warning in labels.warnings(member.settings)
-                )
-                self._site.engine.faults.set(f"labels of {container.id}", *warnings)
+    async def _apply(self, id: str) -> bool:
+        if (tracked := self._tracked.get(id)) is None:
+            return True
+        container, refusals, problems = tracked.container, Refusals(), list[str]()
+        is_new, tracked.is_new = tracked.is_new, False
+        owner, wanted = container.members[0], self._plan(container)
+        warnings = (warning for member in container.members for warning in labels.warnings(member.settings))
+        self._site.engine.faults.set(f"labels of {id}", *warnings)
+        if container.namespace:  # Docker reports all of this itself.
+            self.queue.begin(id, self._follow_namespace)
             for endpoint in set(container.endpoints).difference(port.endpoint for port in wanted.ports):
-                if not container.namespace:
-                    continue  # Docker is asked whether it still runs.
                 reason = self._own.lost.get(endpoint.port, "it was deleted")
-                problems.append(
-                    problem_of(owner, Message(f"runs without its port, because {reason}", "restart it"))
+                problem = Message(f"runs without its port, because {reason}", "restart it")
+                problems.append(problem_of(owner, problem))
+                self.queue.add(id, self._follow_namespace)
+        for port in wanted.ports:
+            with refusals.noted(owner):
+                if reason := await self._set_groups(port, tracked.plan):
+                    problems.append(problem_of(owner, f"is closed: {reason}"))
+                    closed = (replace(planned, is_closed=True, published=()) for planned in wanted.ports)
+                    wanted = replace(wanted, ports=tuple(closed), backends=())
+        for port in wanted.ports:
+            with refusals.noted(owner):
+                await self._set_names(port, container, may_rename=is_new)
+            with refusals.noted(owner):
+                await self._set_routes(port, tracked.plan)
+        # A published port leaves its former endpoint before it comes to the first one.
+        for port in reversed(wanted.ports):
+            with refusals.noted(owner):
+                at = port_of(self._site, port.endpoint)
+                await serving.publish(
+                    self._own.intent(at.project), at, port.published, port.endpoint.external
                 )
-            for port in wanted.ports:
-                with refusals.noted(owner):
-                    if reason := await self._set_groups(port, tracked.plan):
-                        problems.append(problem_of(owner, f"is closed: {reason}"))
-                        closed = (replace(planned, is_closed=True, published=()) for planned in wanted.ports)
-                        wanted = replace(wanted, ports=tuple(closed), backends=())
-            for port in wanted.ports:
-                with refusals.noted(owner):
-                    await self._set_names(port, container, may_rename=may_rename)
-                with refusals.noted(owner):
-                    await self._set_routes(port, tracked.plan)
-            # A published port leaves its former endpoint before it comes to the first one.
-            for port in reversed(wanted.ports):
-                with refusals.noted(owner):
-                    at = port_of(self._site, port.endpoint)
-                    await serving.publish(self._site, at, port.published, port.endpoint.external)
-            tracked.plan = wanted
-            if owner.swarm_service is None:
-                tracked.unknown = await backends.join_known_services(self._site, wanted)
-            tracked.problems = [*of_plan, *problems, *refusals]
-            tracked.is_applied = not problems and not refusals
-            self._report(tracked, container)
-            return refusals
+        tracked.plan, tracked.refusals[self._apply] = wanted, refusals
+        if owner.swarm_service is None:
+            tracked.unknown = await backends.join_known_services(self._site, wanted)
+        self._report(container, self._apply, [*wanted.problems, *problems, *refusals])
+        self.queue.add(id, self._share)
+        return not problems and not refusals
+
+    async def _follow_namespace(self, id: str) -> bool:
+        """Note a container's other networks. This is never done, because no event reports them."""
+        if (container := self.record(id)) is None or not os.path.exists(container.namespace):
+            self.forget(id)
+            return True
+        with suppress(OSError):  # The container is ending.
+            foreign = await foreign_interfaces(self._site.engine.view, container.namespace)
+            now = replace(
+                container, foreign_networks=tuple(foreign), has_foreign_egress=any(foreign.values())
+            )
+            if self.record(id) == container != now:
+                self.put_later(now)
+        return False
 
     async def _set_groups(self, wanted: PortPlan, before: ContainerPlan) -> str:
         """Give a port its groups, or close it. Return the reason if the groups were refused."""
@@ -210,7 +233,7 @@ class ContainerReconciler(Part):
             except (IntentError, Invalid) as error:
                 reason = str(error)
         try:
-            await self._own.ensure(port.project, closed_group)
+            await self._site.transact(port.project, closed_group)
             await close(intent, port_of(self._site, wanted.endpoint), restored=wanted.groups)
             port = port_of(self._site, wanted.endpoint)
             if (ended := before.ended_groups(wanted)).intersection(port.groups):
@@ -254,36 +277,36 @@ class ContainerReconciler(Part):
 
     # -- the store
 
-    async def store(self, id: str) -> Refusals:
-        """Give the store the parts of a container that all hosts share. Raises as `StoredBackends.write`."""
+    async def _share(self, id: str) -> bool:
         if (tracked := self._tracked.get(id)) is None:
-            return Refusals()
-        async with tracked.storing:
-            container, stored = tracked.container, StoredBackends(self._site, self.tasks)
-            owner = container.members[0]
-            await self._apply(tracked)
+            return True
+        container, wanted, refusals = tracked.container, tracked.plan, Refusals()
+        owner, ports = container.members[0], [port.endpoint.port for port in wanted.ports]
+        if not all(map(self._records.port, ports)):
+            self.queue.add(id, self._apply)
+            return True
+        try:
+            if wanted.backends or owner.swarm_service or self._records.pending_backends(ports):
+                refusals = await self._site.store_backends(
+                    ports, lambda store: StoredBackends(self._site, store, self.tasks).write(owner, wanted)
+                )
             for endpoint in container.endpoints:
-                for settings in (endpoint.options, *(member.settings for member in container.members)):
-                    if settings.domains:
-                        with stored.refusals.noted(owner):
-                            await self._own.ensure(
-                                endpoint.project, partial(groups_for, destinations=settings.domains)
-                            )
-                        await self._apply(tracked)
-            wanted, pending = tracked.plan, backends.pending_backends(self._site, tracked.plan)
-            if wanted.backends or pending or owner.swarm_service:
-                await self._own.write()
-                await stored.write(owner, wanted)
-                await self._own.replica.complete()
-                self._records.settle(pending)
-            tracked.store_problems = list(stored.refusals)
-            self._report(tracked, container)
-            return stored.refusals
+                asked = (endpoint.options, *(member.settings for member in container.members))
+                for domains in filter(None, (settings.domains for settings in asked)):
+                    with refusals.noted(owner):
+                        await self.provide_groups(endpoint.project, ContainerSettings(domains=domains))
+        except UNAVAILABLE:
+            waits = (f"waits for the store, which has to create service {name!r}" for name in tracked.unknown)
+            self._report(container, self._share, sorted({problem_of(owner, text) for text in waits}))
+            raise
+        tracked.refusals[self._share] = refusals
+        self._report(container, self._share, list(refusals))
+        return not refusals
 
-    def _report(self, tracked: _Tracked, applied: Container) -> None:
+    def _report(self, applied: Container, step: Step, problems: list[str]) -> None:
         """Report a container's problems, unless it has changed or ended meanwhile."""
-        if self._tracked.get(applied.id) is tracked and tracked.container == applied:
-            self.queue.report(applied.id, self._reconcile, [*tracked.problems, *tracked.store_problems])
+        if self.record(applied.id) == applied:
+            self.queue.report(applied.id, step, problems)
             self._warn_if_partly_filtered(applied)
 
     # -- the queue
@@ -293,26 +316,9 @@ class ContainerReconciler(Part):
         await self._site.engine.gate.opened()
         await self._own.replica.ready.wait()
         for id in self._tracked:
-            self._reconcile_later(id)
+            self.queue.add(id, self._apply)
+        self.services.settle_all()
         await self.queue.run()
-
-    async def _reconcile(self, id: str) -> bool:
-        if (tracked := self._tracked.get(id)) is None:
-            return True
-        container = tracked.container
-        if container.namespace and not os.path.exists(container.namespace):
-            self.forget(id)
-            return True
-        try:
-            return not await self.store(id) and tracked.is_applied
-        except UNAVAILABLE:
-            waits = (f"waits for the store, which has to create service {name!r}" for name in tracked.unknown)
-            tracked.store_problems = sorted({problem_of(container.members[0], text) for text in waits})
-            self._report(tracked, container)
-            raise
-
-    def _reconcile_later(self, id: str) -> None:
-        self.queue.add(id, self._reconcile)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         """Reconcile the containers that a group names now, whose service has changed, or that lost a port."""
@@ -337,7 +343,7 @@ class ContainerReconciler(Part):
             if any(endpoint.port in mixed for endpoint in container.endpoints):
                 self._warn_if_partly_filtered(container)
             if any(endpoint.port in ports for endpoint in container.endpoints):
-                self._reconcile_later(id)
+                self.queue.add(id, self._apply)
 
     def _is_closed(self, port: Port) -> bool:
         closed = self._records.items.get(keys.name(Group.kind, port.project, CLOSED))

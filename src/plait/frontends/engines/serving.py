@@ -9,40 +9,34 @@ that has the service in its view does so, because the container's host may be go
 the store if all remaining containers are ready and declare the same.
 """
 
-import asyncio
 import hashlib
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.agent.part import Part
 from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label
-from plait.frontends.publishing import outside_of
+from plait.frontends.engines.work_queue import WorkQueue
+from plait.frontends.publishing import egress_network, outside_name
 from plait.intent import Intent, IntentError, NotFound, Taken
 from plait.intent.errors import Stale
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
-from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
-from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import Store
+from plait.store.reads import read_objects
 
 _LONGEST_NAME = 63
-
-log = structlog.get_logger("plait.services")
 
 
 async def find_service(intent: Intent, port: Port, name: str) -> Service | None:
@@ -94,7 +88,7 @@ async def service_for(intent: Intent, port: Port, settings: ContainerSettings) -
 
 
 async def serve(
-    site: Site,
+    intent: Intent,
     port: Port,
     service: Service,
     settings: ContainerSettings,
@@ -106,22 +100,22 @@ async def serve(
 
     Raises IntentError, Invalid for a part that is not in force, StoreError.
     """
-    declarations = site.intent(port.project).declarations
     declaration = Declaration(ports=settings.ports, health=settings.health, readiness=readiness)
     try:
-        published = await _declared_publications(site, port, settings.published, external)
+        outside = (external or await egress_network(intent, port.network)) if settings.published else ""
     except IntentError:
-        await declarations.declare(service.id, port.id, declaration)
+        await intent.declarations.declare(service.id, port.id, declaration)
         raise
-    await declarations.declare(service.id, port.id, replace(declaration, published=published))
+    published = (DeclaredPublication(outside, at.protocol, at.number, at.inside) for at in settings.published)
+    await intent.declarations.declare(service.id, port.id, replace(declaration, published=tuple(published)))
 
 
-async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None) -> None:
+async def publish(intent: Intent, port: Port, numbers: Sequence[PortNumber], external: str | None) -> None:
     """Publish these ports of this host for a container without a service, and no others of its labels.
 
     Raises IntentError, Invalid, StoreError.
     """
-    published = site.own.intent(port.project).published
+    published = intent.published
     there = {
         PortNumber(publication.number, publication.target_port, publication.protocol): publication
         for publication in (await uses_of(published.store, port.id)).publications
@@ -139,19 +133,18 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
             await published.publish(
                 number,
                 name=publication_name(port.id, number.protocol, number.number),
-                network=await outside_of(site, port.project, port.network, external),
+                network=await outside_name(intent, port.network, external),
                 port=port.id,
-                host=site.config.host,
+                host=port.host,
             )
 
 
-async def withdraw(site: Site, port: Port, kept: Collection[str]) -> None:
+async def withdraw(intent: Intent, port: Port, kept: Collection[str]) -> None:
     """Remove a port from the services that labels put it behind, except from `kept` (ids).
 
     Raises StoreError.
     """
-    intent = site.intent(port.project)
-    for backend in (await uses_of(site.store, port.id)).backends:
+    for backend in (await uses_of(intent.store, port.id)).backends:
         if backend.declared is not None and backend.service not in kept:
             for name in OF_FEATURES:
                 await feature_label(name).withdraw(intent, port, kept)
@@ -176,60 +169,39 @@ def shortened(name: str) -> str:
     return name[: _LONGEST_NAME - len(digest)] + digest
 
 
-async def _declared_publications(
-    site: Site, port: Port, numbers: Sequence[PortNumber], external: str | None
-) -> tuple[DeclaredPublication, ...]:
-    """Raises IntentError if no router gives the port's network egress."""
-    if not numbers:
-        return ()
-    called = await outside_of(site, port.project, port.network, external)
-    outside = (await load_external(site.store, port.project, called)).network.id
-    return tuple(
-        DeclaredPublication(outside, mapping.protocol, mapping.number, mapping.inside) for mapping in numbers
-    )
-
-
-class ServiceReconciler(Part):
+class ServiceReconciler:
     """Settles the services whose containers are gone."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, queue: WorkQueue) -> None:
         self._site = site
+        self._queue = queue
         self._declared: dict[str, Declaration] = {}
         """The declaration of each backend in the view, by its id."""
-        self._due: set[str] = set()
-        self._wake = asyncio.Event()
         site.engine.on_dirty(self._view_changed, endpoints=False)
         self._view_changed({Key("backend", backend.id) for backend in site.engine.view.all(Backend)})
 
-    async def run(self) -> None:
-        """Run until cancelled."""
-        await self._site.engine.gate.opened()
-        # Containers may have gone while this agent did not run.
-        services = self._site.engine.view.all(Service)
-        self._due |= {service.id for service in services if service.declared is not None}
-        retry, faults = Retry(), self._site.engine.faults
-        while True:
-            while self._due:
-                service = self._due.pop()
-                try:
-                    await self._settle(service)
-                    retry.succeeded()
-                    faults.clear(f"settling {service}")
-                except (IntentError, Invalid, StoreError) as error:
-                    log.log(retry.level, "service can't be settled, trying again", reason=str(error))
-                    if not isinstance(error, StoreError | Stale):
-                        fault = fault_kinds.SERVICE_UNSETTLED.quoting(
-                            error, after="a service does not follow its labels, "
-                        )
-                        faults.set(f"settling {service}", fault)
-                    self._due.add(service)
-                    await retry.pause()
-            self._wake.clear()
-            await self._wake.wait()
+    def settle_all(self) -> None:
+        """Containers may have gone while this agent did not run."""
+        for service in self._site.engine.view.all(Service):
+            if service.declared is not None:
+                self._queue.add(service.id, self._settle)
 
-    async def _settle(self, id: str) -> None:
-        for item in (await self._site.store.get([keys.service(id)])).items.values():
-            await self._site.intent(decode(Service, item.value).project).declarations.settle(id)
+    async def _settle(self, id: str) -> bool:
+        async def settle(store: Store) -> None:
+            for service in await read_objects(store, Service, [keys.service(id)]):
+                await Intent(store, project=service.project).declarations.settle(id)
+
+        faults = self._site.engine.faults
+        try:
+            await self._site.store_backends((), settle)
+        except Stale:
+            return False
+        except (IntentError, Invalid) as error:
+            after = "a service does not follow its labels, "
+            faults.set(f"settling {id}", fault_kinds.SERVICE_UNSETTLED.quoting(error, after=after))
+            return False
+        faults.clear(f"settling {id}")
+        return True
 
     def _view_changed(self, dirty: set[Key]) -> None:
         view = self._site.engine.view
@@ -248,5 +220,4 @@ class ServiceReconciler(Part):
         ]
         same = replace(declared, readiness=Readiness.READY, sequence=0, is_drained=False)
         if not others or any(replace(other, sequence=0) != same for other in others):
-            self._due.add(service)
-            self._wake.set()
+            self._queue.add(service, self._settle)

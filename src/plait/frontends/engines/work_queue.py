@@ -1,6 +1,7 @@
 """All work on this host's containers, with its repetitions and the problems that it finds.
 
-A step, such as an inspection, is a function of a container's id. It returns whether it is done.
+A step, such as an inspection, is a function of the id of a container, or of an object of containers like a
+service. It returns whether it is done.
 
 Rule 1: a step runs at most once at a time for a container, and runs again if it has become due meanwhile.
 Rule 2: a step that hangs delays no other container, and no other step of its own container.
@@ -46,6 +47,7 @@ class WorkQueue:
         self._new = asyncio.Queue[_Job]()
         self._turns = defaultdict[Step, asyncio.Semaphore](lambda: asyncio.Semaphore(_AT_ONCE))
         self._problems: dict[_Job, list[Fault | str]] = {}
+        self._awaited: dict[_Job, asyncio.Future[Exception | None]] = {}
 
     def add(self, id: str, step: Step) -> None:
         """Run a step as soon as possible."""
@@ -57,6 +59,13 @@ class WorkQueue:
         if (id, step) not in self._is_due:
             self._is_due[id, step] = asyncio.Event()
             self._new.put_nowait((id, step))
+
+    async def attempt(self, id: str, step: Step) -> None:
+        """Run a step as soon as possible, and wait for the end of that attempt. Raises what it raises."""
+        self.add(id, step)
+        ended = self._awaited.setdefault((id, step), asyncio.Future())
+        if (error := await asyncio.shield(ended)) is not None:
+            raise error
 
     def repeat_reported(self) -> None:
         """Run the steps that have found problems again, because a possible cause has changed."""
@@ -97,7 +106,7 @@ class WorkQueue:
         is_due, soon, later = self._is_due[job], Retry(), Retry(last_s=_LONGEST_PAUSE_S)
         while True:
             try:
-                if not await self._attempt(*job):
+                if not await self._take_turn(*job):
                     await wait_at_most(is_due, later.next_delay_s())
                 elif not is_due.is_set():
                     break
@@ -105,10 +114,12 @@ class WorkQueue:
                 await wait_at_most(is_due, soon.next_delay_s())
         del self._is_due[job]
 
-    async def _attempt(self, id: str, step: Step) -> bool:
+    async def _take_turn(self, id: str, step: Step) -> bool:
         turns = self._turns[step]
         await turns.acquire()
         self._is_due[id, step].clear()
+        ended = self._awaited.pop((id, step), asyncio.Future())
+        failure: Exception | None = InterruptedError("the agent's work on containers was interrupted")
 
         def end_turn() -> None:
             if not timer.cancelled():
@@ -118,6 +129,11 @@ class WorkQueue:
         timer = asyncio.get_running_loop().call_later(_COUNTS_FOR_S, end_turn)
         try:
             await asyncio.sleep(0)  # A step that needs only the replica never yields.
-            return await step(id)
+            is_done, failure = await step(id), None
+            return is_done
+        except UNAVAILABLE as error:
+            failure = error
+            raise
         finally:
+            ended.set_result(failure)
             end_turn()

@@ -76,7 +76,7 @@ class ProxyPorts:
             )
             raise Taken(error.problem, remedy) from None
         if former := [present[ports] for ports in present.keys() - wanted]:
-            await self._site.nearest(PROXY_PROJECT, attached.port.network).published.unpublish_all(former)
+            await self._site.own.intent(PROXY_PROJECT).published.unpublish_all(former)
         return attached
 
     async def in_network(self, project: str, id: str) -> Attached:
@@ -85,7 +85,7 @@ class ProxyPorts:
         if (attached := await self._existing(interface)) is not None:
             return attached
         intent = await self._replicate(interface, project, id)
-        await self._site.own.ensure(project, _create_group)
+        await self._site.transact(project, _create_group)
         network = await intent.networks.get(id)
         prefixes = [checks.prefix(each.prefix) for each in await intent.subnets.list(id)]
         # Containers keep the low addresses: those that they had before a restart, or that `--ip` will name.
@@ -106,7 +106,7 @@ class ProxyPorts:
         """Let a port answer to the host names that are served to its network's devices."""
         port = self._site.own.records.port(port.id) or port
         if names:
-            await self._site.own.ensure(port.project, _create_devices_group)
+            await self._site.transact(port.project, _create_devices_group)
         if set(names) != set(port.aliases):
             groups = (GROUP, DEVICES_GROUP) if names else (GROUP,)
             await self._site.own.intent(port.project).ports.set(
@@ -124,7 +124,8 @@ class ProxyPorts:
     async def remove(self) -> None:
         """Remove all ports, and with the last proxy also the public network."""
         await self.keep_only(())
-        intent = self._site.intent(PROXY_PROJECT)
+        # Only the store knows whether other hosts' proxies use the network.
+        intent = Intent(self._site.store, project=PROXY_PROJECT)
         with suppress(NotFound):
             await give_up(intent, (await intent.networks.get(PROXY_NETWORK)).id)
 
@@ -137,7 +138,7 @@ class ProxyPorts:
         return self.known[interface]
 
     async def _create_public(self, uplink: Network) -> Attached:
-        network = await self._site.own.ensure(PROXY_PROJECT, partial(_public_network, uplink=uplink))
+        network = await self._site.transact(PROXY_PROJECT, partial(_public_network, uplink=uplink))
         intent, key = (
             await self._replicate(PUBLIC_INTERFACE, PROXY_PROJECT, network.id),
             _KEYS + PUBLIC_INTERFACE,
