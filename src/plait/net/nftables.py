@@ -3,7 +3,7 @@
 import re
 import shutil
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from plait.net.namespaces import output, run
 from plait.net.netlink_messages import attributes, join, messages
@@ -12,6 +12,9 @@ _NETLINK_NETFILTER, _NFNLGRP_NFTABLES = 12, 7
 _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 """NFT_MSG_NEW* and NFT_MSG_DEL* of tables, chains and rules. Sets change often, and matter to no check."""
 _GENERIC_BYTES, _NEW_RULE, _TABLE, _CHAIN = 4, 6, 1, 2  # nfgenmsg, NFT_MSG_NEWRULE, NFTA_RULE_*
+_NEW_CHAIN, _NEW_GENERATION, _CHAIN_NAME = 10 << 8 | 3, 10 << 8 | 15, 3  # NFT_MSG_*, NFTA_CHAIN_NAME
+_MARK = "written-by-plait"
+"""A chain that each write adds and deletes first. Its notice tells Plait's transactions from others."""
 _RULE = re.compile(r"[^{] # handle \d+$", re.MULTILINE)
 
 
@@ -27,18 +30,22 @@ class Table:
         """Replace the table's rules with those of these chains, in one transaction."""
         self._chains, self._listed = (), ""
         name, body = self._name, "".join(f"{each}\n" for each in chains)
-        run("nft", "--file", "-", lines=f"add table {name}\nflush table {name}\ntable {name} {{\n{body}}}\n")
+        start = f"add table {name}\nadd chain {name} {_MARK}\ndelete chain {name} {_MARK}\n"
+        run("nft", "--file", "-", lines=f"{start}flush table {name}\ntable {name} {{\n{body}}}\n")
 
     def ensure(self, *chains: str, is_suspect: bool = True) -> bool:
         """Write these chains unless the table has them; return whether it was as this object had left it.
 
-        `is_suspect`: another program may have changed the table.
+        `is_suspect`: another program may have changed the table. Otherwise the table is not listed, so the
+        next suspicion has nothing to compare it with, and writes it again.
         """
-        is_intact = bool(self._listed) and (not is_suspect or self._list() == self._listed)
+        is_intact = (
+            (bool(self._listed) and self._list() == self._listed) if is_suspect else bool(self._chains)
+        )
         if chains != self._chains or not is_intact:
             self.write(*chains)
             # The listing is part of no transaction: without a rule, another program has flushed the table.
-            listed = self._list()
+            listed = self._list() if is_suspect else ""
             self._chains, self._listed = chains, listed if _RULE.search(listed) else ""
         return is_intact
 
@@ -63,11 +70,27 @@ def subscribe() -> socket.socket:
     return join(_NETLINK_NETFILTER, _NFNLGRP_NFTABLES)
 
 
-def changed_chains(notice: bytes) -> Iterator[tuple[str, str]]:
-    """Yield the table's name for each changed table, chain or rule; for a rule also its chain's name."""
-    for kind, body in messages(notice):
-        if kind in _OF_RULES:
+class ForeignChanges:
+    """Reads the notices of one socket, and passes over those that `Table` has caused."""
+
+    def __init__(self) -> None:
+        self._own_generation: bytes | None = None
+        """The number of Plait's transaction whose notices are arriving, in any number of datagrams."""
+
+    def chains(self, notice: bytes) -> Iterator[tuple[str, str]]:
+        """Yield the table's name for each changed table, chain or rule; for a rule also its chain's name."""
+        for kind, body in messages(notice):
+            generation = body[2:_GENERIC_BYTES]
+            if kind == _NEW_GENERATION:
+                self._own_generation = None
+            if kind not in _OF_RULES or generation == self._own_generation:
+                continue
             fields = dict(attributes(body[_GENERIC_BYTES:]))
-            names = fields.get(_TABLE, b""), fields.get(_CHAIN, b"") if kind & 0xFF >= _NEW_RULE else b""
-            table, chain = (each.rstrip(b"\0").decode(errors="replace") for each in names)
-            yield table, chain
+            if kind == _NEW_CHAIN and _name(fields, _CHAIN_NAME) == _MARK:
+                self._own_generation = generation
+            else:
+                yield _name(fields, _TABLE), _name(fields, _CHAIN) if kind & 0xFF >= _NEW_RULE else ""
+
+
+def _name(fields: Mapping[int, bytes], attribute: int) -> str:
+    return fields.get(attribute, b"").rstrip(b"\0").decode(errors="replace")

@@ -131,6 +131,7 @@ class HostUplink(DevicePart):
         self._unrouted: tuple[str, ...] = ()
         self._forwarding: dict[int, str] = {}
         self._firewall = HostFirewall()
+        self._foreign = nftables.ForeignChanges()
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -383,7 +384,7 @@ class HostUplink(DevicePart):
         if part == "link" or not notice:
             self._suspects |= {part} if part == "link" else _ALL
         else:
-            tables = (table for table, chain in nftables.changed_chains(notice) if chain not in _OF_BRIDGED)
+            tables = (table for table, chain in self._foreign.chains(notice) if chain not in _OF_BRIDGED)
             self._suspects.update("table" if f"inet {table}" == TABLE else "firewalls" for table in tables)
         if self._suspects:
             self._wake.set()
