@@ -29,6 +29,7 @@ REFERRING = {
     "function": ("function", "through"),
     "chain": ("chain",),
     "mirror": ("mirror",),
+    "application": ("application",),
 }
 """The fields and placeholders that name an object of each kind."""
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 import pytest
 from tests.api.client import events
-from tests.api.tour import OF_DEVICES, TOUR, follow, provide
+from tests.api.tour import OF_DEVICES, OF_PLACEMENT, TOUR, follow, provide
 
 from plait.api.document import document
 from plait.api.http import MAX_BODY_BYTES
@@ -45,7 +45,7 @@ def test_no_resource_opens_a_file_of_the_server():
 
 
 def test_every_resource_of_a_project_answers_as_openapi_describes(served):
-    assert {step.resource for step in (*TOUR, *OF_DEVICES)} == {
+    assert {step.resource for step in (*TOUR, *OF_DEVICES, *OF_PLACEMENT)} == {
         each for each in RESOURCES if each.is_of_project and not each.is_secret
     }
     admin, member = served.client("admin"), served.client("member")
@@ -53,6 +53,14 @@ def test_every_resource_of_a_project_answers_as_openapi_describes(served):
     assert served.stranger().ok("GET", "/openapi.json")["paths"]
     follow(member, TOUR)
     assert member.project not in [each["name"] for each in admin.ok("GET", "/projects")["items"]]
+
+
+def test_a_member_places_the_services_of_its_application(served, member):
+    admin = served.client("admin")
+    admin.ok("POST", "/hosts", {"name": "rented"})
+    member.ok("POST", "applications", {"name": "app"})
+    follow(member, OF_PLACEMENT)
+    admin.ok("DELETE", "/hosts/rented")
 
 
 def test_only_admins_switch_the_host_uplink(served, member):

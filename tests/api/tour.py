@@ -86,6 +86,7 @@ BUILD = (
     Step("chain create", "", {"name": "chn", "from": ["grp"], "to": ["grp"], "through": ["fun"]}, '["fun"]'),
     Step("connect", "db-1 db-2", {}, "db-2"),
     Step("http create", "", {"name": "www.example.com", "service": "svc"}, '"service":"svc"'),
+    Step("application create", "", {"name": "app"}, '"services":[]'),
     Step("mirror create", "", {"name": "tap", "ports": ["web"], "to": "db-1"}, '"to":"db-1"'),
 )
 LIMITED = (("network", "net"), ("port", "web"), ("floating", "fip"))
@@ -106,6 +107,7 @@ LISTED = (
     ("chain", "chn"),
     ("mirror", "tap"),
     ("http", "www.example.com"),
+    ("application", "app"),
 )
 USE = (
     *(Step(f"{kind} set", name, {"title": "--help"}, '"title":"--help"') for kind, name in TITLED),
@@ -144,6 +146,7 @@ REMOVE = (
     Step("chain delete", "chn"),
     Step("function delete", "fun"),
     Step("disconnect", "db-1 db-2", {"forget": True}),
+    Step("application delete", "app"),
     Step("mirror delete", "tap"),
     Step("metadata unset", "web"),
     Step("port address remove", "db-2 10.0.0.77"),
@@ -168,6 +171,11 @@ REMOVE = (
     Step("network delete", "net"),
 )
 TOUR = (*BUILD, *USE, *REMOVE)
+OF_PLACEMENT = (
+    Step("application place", "app sql", {"hosts": ["rented"]}, '"belongs_to":["rented"]'),
+    Step("application forget", "app sql", {}, '"services":[]'),
+)
+"""These steps need a host."""
 OF_DEVICES = (
     Step("device add", "", {"name": "ana", "network": "net", "hosts": ["h1"]}, "Endpoint = 192.0.2.1:7953"),
     Step("device list", "", {}, '"name":"ana"'),

@@ -60,6 +60,16 @@ def test_the_page_follows_changes_and_lists_them(show, site):
     expect(changes).to_have_text(["port deleted", "port changed", "port created"])
 
 
+def test_an_application_shows_a_service_that_runs_nowhere(show, site):
+    site.shop(lambda shop: shop.applications.place("pad", "mailer", ["h2"]))
+    page = show(view="applications")
+    cells = page.locator("main").get_by_label("pad").locator("td")
+    expect(cells).to_have_text(["mailer", "", "", "h2", "nowhere", ""])
+    expect(page.locator(".problems")).to_contain_text("of its services runs")
+    site.shop(lambda shop: shop.applications.delete("pad"))
+    verdict(page).to_have_text("All is well")
+
+
 def test_a_dead_host_is_one_problem_and_a_state_filters_its_endpoints(show, site):
     page = show(view="endpoints")
     site.call(scenery.stop_host, 17)

@@ -24,6 +24,7 @@ from plait.operations.diagnose.who import who
 from plait.operations.diagnose.why import why
 from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
+from plait.operations.project.applications import application
 from plait.operations.project.external import floating, publish, published, unpublish
 from plait.operations.project.groups import group
 from plait.operations.project.manifests import apply, diff, export
@@ -50,6 +51,7 @@ _ROUTER = P + "/routers/{router}"
 _GROUP = P + "/groups/{group}"
 _ADDRESSES = P + "/address-groups/{group}"
 _SERVICE = P + "/services/{service}"
+_APPLICATION = P + "/applications/{application}"
 _FLOATING = P + "/floating/{floating}"
 
 _CORE = (
@@ -99,6 +101,9 @@ _CORE = (
     Resource("DELETE", _SERVICE + "/backends/{port}", backend["remove"]),
     Resource("PUT", _SERVICE + "/backends/{port}/drain", backend["drain"]),
     Resource("DELETE", _SERVICE + "/backends/{port}/drain", backend["undrain"]),
+    *collection(_APPLICATION, application),
+    Resource("PUT", _APPLICATION + "/services/{service}", application["place"]),
+    Resource("DELETE", _APPLICATION + "/services/{service}", application["forget"]),
     Resource("GET", P + "/export", export),
     Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
     Resource("POST", P + "/apply", apply, without=("more_files", "yes")),

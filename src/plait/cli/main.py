@@ -45,6 +45,7 @@ _CORE_COMMANDS = {
     "connect": ("operations.project.rules", "Allow traffic between security groups or ports."),
     "disconnect": ("operations.project.rules", "Deny traffic between security groups or ports."),
     "connections": ("operations.project.rules", "List connected and disconnected groups and ports."),
+    "application": ("operations.project.applications", "Compose projects, and the hosts of their services."),
     "project": ("operations.project.projects", "List projects, and count their objects."),
     "apply": ("cli.manifests", "Make the project match YAML or JSON files."),
     "diff": ("operations.project.manifests", "Show what 'apply' would change."),
@@ -90,7 +91,7 @@ _CORE_HEADINGS = {
         *("audit", "bundle"),
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
-    "Networks and endpoints": ("network", "subnet", "port", "router", "qos"),
+    "Networks and endpoints": ("application", "network", "subnet", "port", "router", "qos"),
     "Security groups": ("group", "rule", "addresses", "connect", "disconnect", "connections"),
     "Load balancing and external access": (
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),

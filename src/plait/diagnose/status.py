@@ -14,6 +14,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from plait.diagnose.applications import application_problems
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.hooks import FEATURE_STATUS
 from plait.diagnose.problems import (
@@ -48,7 +49,7 @@ from plait.store.shared_reads import SharedReads
 
 SETTLE_S = 3.0
 NO_HOST = fault_kinds.NO_HOST().of("cluster", "")
-_SETTLING = ("port", "service", PUBLISHED)
+_SETTLING = ("port", "service", PUBLISHED, "application")
 _Subject = tuple[str, str | None, str]
 
 
@@ -241,6 +242,7 @@ async def overview(store: Store) -> Overview:
     ports = await bound_ports(store)
     of_objects = (
         *await group_problems(store, known),
+        *await application_problems(store, known),
         *await service_problems(store, known, ports),
         *publication_problems(published.items, known, ports),
     )

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from plait.features.https.intent import HttpRoutes
     from plait.features.metadata.intent import GuestMetadata
     from plait.features.mirrors.intent import Mirrors
+    from plait.intent.cluster.applications import Applications
     from plait.intent.cluster.hosts import Hosts
     from plait.intent.external.floating import FloatingAddresses
     from plait.intent.external.publishing import PublishedPorts
@@ -80,6 +81,7 @@ class Intent:
     services: "Services" = _part("services.services:Services")
     declarations: "Declarations" = _part("services.declarations:Declarations", "backends", "published")
     backends: "Backends" = _part("services.backends:Backends")
+    applications: "Applications" = _part("cluster.applications:Applications")
     metadata: "GuestMetadata" = _part("metadata.intent:GuestMetadata", package="features")
     functions: "Functions" = _part("chains.intent:Functions", package="features")
     chains: "Chains" = _part("chains.intent:Chains", package="features")

@@ -363,6 +363,34 @@ PUBLISHED_CLOSED = FaultKind(
     "nothing listens at port {port} in {endpoint!r}",
     "start its server, or publish another port",
 )
+APPLICATION_DOWN = _warning(
+    "application-down",
+    "none of its services runs",
+    "deploy it on {hosts}, or run 'plait application delete {application}{options}'",
+    explained_by=HOST_FAILURES,
+)
+SERVICE_STOPPED = FaultKind(
+    "application-service-stopped",
+    "service {service!r} runs nowhere",
+    "deploy it on {hosts}, or see 'docker compose logs {service}' there",
+    explained_by=HOST_FAILURES,
+)
+SERVICE_UNPLACED = _warning(
+    "application-service-unplaced",
+    "service {service!r} has no host, and runs {where}",
+    "run 'plait application place {application} {service} HOST{options}', and deploy it there",
+)
+SERVICE_OPEN = _warning(
+    "application-service-open",
+    "service {service!r} has no security group, unlike most others",
+    "run 'plait group create {application}-{service} --container {application}/{service}{options}', and add "
+    "its rules",
+)
+SERVICE_MISPLACED = FaultKind(
+    "application-service-misplaced",
+    "service {workload} belongs to {hosts}, and its container {container!r} {state}",
+    "run 'plait docker move' in the project's folder, which removes the container and keeps its volumes",
+)
 GROUP_IGNORED = FaultKind(
     "group-ignored",
     "the containers that it names start unfiltered on {hosts} with an older agent",

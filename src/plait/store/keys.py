@@ -242,6 +242,12 @@ docked = KeyPattern[str, str, str]("docked/{network}/{host}/{id}")
 """The same networks by Plait's network: the host's name and the ids of subnets, with spaces between."""
 DOCKED = docked.prefix()
 
+application = KeyPattern[str]("application/{id}/info")
+APPLICATIONS = application.prefix()
+
+placement = KeyPattern[str, str]("placement/{project}/{id}")
+"""The same record as `application`, for the hosts that have Docker networks of the project."""
+
 service_labels = KeyPattern[str]("swarm-labels/{swarm}")
 """Labels for Plait of the services of a Docker swarm (its id), which only its managers can read."""
 SERVICE_LABELS = service_labels.prefix()

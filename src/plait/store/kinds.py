@@ -12,6 +12,7 @@ from functools import cache, cached_property, lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
+from plait.model.applications import Application
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
@@ -175,6 +176,8 @@ _CORE = (
                derived=relations.of_publication, needs=relations.publication_needs),
     RecordKind(keys.docker.pattern, INTENT | BUNDLED, DockerNetwork,
                derived=relations.of_docker, needs=relations.docker_needs),
+    RecordKind(keys.application.pattern, INTENT | BUNDLED, Application, names="application",
+               derived=lambda record: [(keys.placement(record.project, record.id), record)]),
 
     # -- Objects of the cluster
     RecordKind(keys.inventory.pattern, OBJECT | BUNDLED, Host),
@@ -194,6 +197,7 @@ _CORE = (
                view_id="{id}", view_set="floating of network"),
     RecordKind(keys.publication_on_network.pattern, COPY | BUNDLED, Publication,
                view_id="{id}", view_set="publications"),
+    RecordKind(keys.placement.pattern, COPY | BUNDLED, Application),
     RecordKind(keys.external.pattern, COPY | BUNDLED),
     RecordKind(keys.vrf.pattern, COPY | BUNDLED),
     RecordKind(keys.gateway_host.pattern, COPY | BUNDLED),

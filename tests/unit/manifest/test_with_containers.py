@@ -132,6 +132,13 @@ STORIES = {
         backend remove api visitor
         service delete sql --force
     """,
+    "applications": """
+        application create shop
+        application place shop db h1
+        application place shop migrate h1 h2 --mode job
+        application forget shop db
+        application delete shop
+    """,
     "features": """
         mirror create watch --port shop/web --to vpn
         mirror create collect --network shop_back --to visitor

@@ -8,6 +8,7 @@ from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup import names
 from plait.intent.policy.labels import other_side_text, ports_text
 from plait.intent.ports.port_status import state_of
+from plait.model.applications import Application
 from plait.model.entities import (
     Entity,
     Health,
@@ -58,6 +59,10 @@ def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
             return _describe_service(lens, record)
         case Backend() if service := lens.get(Service, keys.service(record.service)):
             return _describe_backend(lens, record, service)
+        case Application():
+            placement = {service.name: service.hosts for service in record.services}
+            modes = {service.name: str(service.mode) for service in record.services}
+            return summaries.ApplicationSummary(**identity(record), placement=placement, modes=modes)
         case FloatingAddress():
             return _describe_floating_ip(lens, record)
         case Publication():

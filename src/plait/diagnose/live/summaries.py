@@ -186,6 +186,13 @@ class PublishedSummary(Summary, frozen=True, kw_only=True, tag="published"):
     target_port: int
 
 
+class ApplicationSummary(Summary, frozen=True, kw_only=True, tag="application"):
+    """A Compose project, with the hosts and the mode of each service."""
+
+    placement: dict[str, tuple[str, ...]]
+    modes: dict[str, str]
+
+
 CORE_SUMMARIES = tuple(Summary.__subclasses__())
 """The classes above, in their order: each comes after those that it refers to."""
 

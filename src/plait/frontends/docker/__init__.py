@@ -15,7 +15,7 @@ containers      follows Docker's events, and inspects containers
 leftovers       endpoints and networks that Docker has lost in a crash
 describing      an inspected container as the record that all engines share
 dns_servers     containers with DNS servers of their own
-moved           containers that have left the move of their Compose project
+moved           the guard that refuses an application's services of other hosts
 service_labels  labels of a swarm's services, for the hosts of their tasks
 starting        the container that is starting
 refused         starts that have failed, and their repetition

@@ -25,7 +25,7 @@ from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, DockerEndpoints
 from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent
 from plait.frontends.docker.leftovers import Leftovers
-from plait.frontends.docker.moved import MovedProject, MovedProjects
+from plait.frontends.docker.moved import MovedProject, PlacementGuard
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.published import PublishedPorts
 from plait.frontends.docker.refused import RefusedStarts
@@ -88,7 +88,8 @@ class ContainerFollower:
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
         self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler)
         self._dns_servers = DnsServers(site)
-        self._moved = MovedProjects(site)
+        self.guard = PlacementGuard(site, self._engine, self._queue)
+        self.guard.on_change = self._judge_again
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""
         self._started: set[str] = set()
@@ -115,7 +116,11 @@ class ContainerFollower:
 
     async def note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""
-        self._moved.put(read_call("moved", request, MovedProject))
+        self.guard.put(read_call("moved", request, MovedProject))
+
+    def _judge_again(self) -> None:
+        for id in self._running:
+            self._inspect_later(id)
         self._queue.repeat_reported()
 
     async def _read_events(self) -> None:
@@ -253,7 +258,8 @@ class ContainerFollower:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 container = await self._engine.container(id)
             await self._leftovers.note(id, container, search)
-            problems = [*self._refused.follow(id, container), *await self._apply(id, container, began_at)]
+            problems = await self.guard.follow(id, container)
+            problems += [*self._refused.follow(id, container), *await self._apply(id, container, began_at)]
         except _TROUBLE as error:
             if self._starting.has_started:
                 self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])
@@ -295,7 +301,6 @@ class ContainerFollower:
         record, described = await self._describer.describe(
             container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
         )
-        described += self._moved.problems(container.labels)
         described += await self._published.follow(
             container, record, self._reconciler.record(id), inspected_at
         )

@@ -8,6 +8,7 @@ waits for nothing. Source: Docker Engine API, 1.41; moby, daemon/list.go and dae
 import signal
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from datetime import datetime
 from pathlib import Path
 from urllib.parse import quote
 
@@ -70,6 +71,7 @@ class ContainerState(_EngineObject, frozen=True, kw_only=True):
     status: str = ""
     error: str = ""
     health: Health | None = None
+    started_at: datetime | None = None
 
     @property
     def is_healthy(self) -> bool:
@@ -227,8 +229,14 @@ class _Service(_EngineObject, frozen=True, kw_only=True):
     address: str = msgspec.field(name="VIP", default="")
 
 
+class _Endpoint(_EngineObject, frozen=True, kw_only=True):
+    name: str
+    endpoint_id: str = msgspec.field(name="EndpointID")
+
+
 class _InspectedNetwork(_EngineObject, frozen=True, kw_only=True):
     services: dict[str, _Service] | None = None
+    containers: dict[str, _Endpoint] | None = None
 
 
 class _ListedObject(_EngineObject, frozen=True, kw_only=True):
@@ -370,6 +378,16 @@ class DockerEngine:
     async def start(self, id: str) -> None:
         """Start a container; it may run already."""
         await self._request("POST", f"/containers/{quote(id)}/start")
+
+    async def stop(self, id: str) -> None:
+        """Stop a container, so that its restart policy does not start it again."""
+        await self._request("POST", f"/containers/{quote(id)}/stop")
+
+    async def endpoint_names(self, network: str) -> dict[str, str]:
+        """The names of a network's containers by their endpoints' ids, also of one that is joining it."""
+        body = await self._request("GET", f"/networks/{quote(network)}")
+        endpoints = msgspec.json.decode(body, type=_InspectedNetwork).containers or {}
+        return {endpoint.endpoint_id: endpoint.name for endpoint in endpoints.values()}
 
     async def connect(self, network: str, container: str) -> None:
         """Add a network (name or id) to a container."""

@@ -268,6 +268,7 @@ class DockerPlugin(Part):
 
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
+        await self._containers.guard.check_start(docker, request.endpoint_id)
         facts = self._reconciler.facts(docker.project, docker.network)
         has_egress = not docker.has_docker_gateway and await has_router_egress(
             self._site, docker.project, docker.network, docker.external

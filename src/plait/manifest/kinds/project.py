@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from plait import features
 from plait.intent.closing import named_groups
+from plait.manifest.kinds.applications import ApplicationObject, PlacementObject
 from plait.manifest.kinds.endpoints import BackendObject, PortObject, ServiceObject
 from plait.manifest.kinds.expectations import ExpectationObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
@@ -52,6 +53,8 @@ _CORE: tuple[type[ManifestObject], ...] = (
     BackendObject,
     FloatingObject,
     PublishedObject,
+    ApplicationObject,
+    PlacementObject,
 )
 KINDS = features.merged(_CORE, (each for kinds in FEATURE_MANIFEST for each in kinds), lambda each: each.kind)
 """An object refers only to kinds before its own, or to its own."""
@@ -142,6 +145,8 @@ class StoredProject:
             yield from (ObjectKey(SubnetObject.kind, pool.prefix, name) for pool in docker.pools)
             yield from (ObjectKey(GroupObject.kind, groups[id]) for id in docker.groups if id in groups)
         for key, each in self.objects.items():
+            if isinstance(each, ApplicationObject) and in_use:
+                yield key  # A file of rules must not prune the guard against a second database.
             if isinstance(each, InterfaceObject) and each.network in in_use:
                 # A file that describes a network decides on its routers, unless an engine gives it egress.
                 is_engines = each.network in led_out or _ENGINE_ROUTER.fullmatch(each.owner)

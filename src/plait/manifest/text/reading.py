@@ -148,11 +148,11 @@ class _StatementReader:
                     kind.check_name(name)
                 except Invalid as error:
                     raise below.error(error) from None
-                self._object(kind, each, below, name=name)
+                self._object(kind, each, below, name=name, owner=owner)
                 if each.is_blank:
                     parts = [(part.kind, name) for part in PARTS[kind.kind].values()]
                     self.statements.append(
-                        BlankKey(below, parts, "write {} for none", ObjectKey(kind.kind, name))
+                        BlankKey(below, parts, "write {} for none", ObjectKey(kind.kind, name, owner))
                     )
             return
         for each, below in [(node, place)] if kind.is_single else _items(node, place):

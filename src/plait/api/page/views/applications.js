@@ -8,13 +8,19 @@ const INTERVAL_MS = 5000;
 const MARKS = { ok: "up", connected: "up", idle: "silent", expired: "deny", down: "down", unknown: "unknown" };
 
 const containersOf = (cluster) => cluster.all("port").filter((port) => port.container);
+/** Return a row for each service of an application, so that one without containers shows, too. */
+const placementsOf = (cluster) =>
+  cluster.all("application").flatMap(({ name, project, placement }) =>
+    Object.keys(placement).map((service) => ({ project, workload: `${name}/${service}` })),
+  );
 const distinct = (values) => [...new Set(values)].sort(compare);
 
 export const hasApplications = (cluster) =>
-  [containersOf(cluster), cluster.all("http-route"), cluster.all("device")].some((rows) => rows.length);
+  containersOf(cluster).length > 0 || ["application", "http-route", "device"].some((kind) => cluster.all(kind).length);
 
 export function Applications({ cluster, folded, matches }) {
   const isFound = (port) => [port, ...cluster.sitesOf(port)].some(matches);
+  const members = [...unitsOf(containersOf(cluster).filter(isFound)), ...placementsOf(cluster).filter(matches)];
   const cards = (Card, rows, titleOf) =>
     [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
       ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} />`,
@@ -22,7 +28,7 @@ export function Applications({ cluster, folded, matches }) {
   const [shown, more] = useLimit(
     [
       ...cards(Sites, cluster.all("http-route").filter(matches), () => "Sites"),
-      ...cards(Application, unitsOf(containersOf(cluster).filter(isFound)), (port) => composeOf(port) ?? "Containers"),
+      ...cards(Application, members, (row) => composeOf(row) ?? "Containers"),
       ...cards(Devices, cluster.all("device").filter(matches), () => "Devices"),
     ],
     20,
@@ -51,11 +57,21 @@ function Card({ title, about, heads, items, cells, error }) {
 const networkLinks = (cluster, names, project) =>
   html`<${Links} rows=${names.flatMap((name) => cluster.named("network", name, project) ?? [])} />`;
 
+/** Return the hosts that a service belongs to, and those that it runs on. */
+function placementCells({ placement, modes }, service, running) {
+  const [hosts, mode] = Object.hasOwn(placement, service) ? [placement[service], modes[service]] : [[], "server"];
+  const idle = mode === "server" ? html`<span class="named"><${Mark} state="error" />nowhere</span>` : `(${mode})`;
+  return [hosts.join(", ") || "no host", running.join(", ") || idle];
+}
+
 function Application({ cluster, rows, title }) {
   const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
-  function cells([name, containers]) {
+  const [{ project }] = rows;
+  const application = cluster.named("application", composeOf(rows[0]), project);
+  function cells([name, members]) {
+    const containers = members.filter((row) => row.container);
     const ports = containers.flatMap((port) => [port, ...cluster.beside(port)]);
-    const [{ project }] = ports;
+    const hosts = distinct(ports.map((port) => port.host));
     const backends = ports.flatMap((port) => cluster.of(port, "backend", "name"));
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
@@ -63,13 +79,13 @@ function Application({ cluster, rows, title }) {
       html`<b>${name}</b>`,
       html`<${Links} rows=${containers} limit=${4} />`,
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
-      distinct(ports.map((port) => port.host)).join(", "),
+      ...(application ? placementCells(application, name, hosts) : [hosts.join(", ")]),
       joined(distinct(sites), distinct(targets.flatMap((row) => row?.outside ?? []))),
     ];
   }
   return html`<${Card} title=${title} items=${services} cells=${cells}
-    about=${joined(composeOf(rows[0]) && "Compose project", counted(rows.length, "container"))}
-    heads=${["Service", "Containers", "Networks", "Hosts", "Open at"]} />`;
+    about=${joined(composeOf(rows[0]) && "Compose project", counted(rows.filter((row) => row.container).length, "container"))}
+    heads=${["Service", "Containers", "Networks", ...(application ? ["Belongs to", "Runs on"] : ["Hosts"]), "Open at"]} />`;
 }
 
 /** Return the rows with the fields of their listing, whose states come from reports that cause no events. */

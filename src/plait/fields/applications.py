@@ -1,0 +1,60 @@
+"""The rows of an application and of its services."""
+
+from collections.abc import Iterable, Sequence
+from typing import TypedDict
+
+from plait.intent import Intent
+from plait.intent.cluster.applications import container_ports
+from plait.model.applications import Application, ApplicationService, hosts_of, running_ports
+from plait.model.entities import Port
+
+
+class PlacementRow(TypedDict):
+    """A service with the hosts that it belongs to and runs on, and its containers as NAME@HOST."""
+
+    service: str
+    mode: str
+    belongs_to: list[str]
+    runs_on: list[str]
+    containers: list[str]
+
+
+class ApplicationRow(TypedDict):
+    """A Compose project with its services. A move places new services on the `default_hosts`."""
+
+    name: str
+    id: str
+    project: str
+    hosts: list[str]
+    default_hosts: list[str]
+    services: list[PlacementRow]
+
+
+def placement_rows(application: Application, ports: Iterable[Port]) -> list[PlacementRow]:
+    """Return the services of the record, and those that only run."""
+    return [
+        {
+            "service": name,
+            "mode": str(service.mode),
+            "belongs_to": list(service.hosts),
+            "runs_on": hosts_of(own),
+            "containers": sorted({f"{port.shown_name}@{port.host}" for port in own}),
+        }
+        for name, own in running_ports(application, ports).items()
+        for service in [application.service_named(name) or ApplicationService(name=name)]
+    ]
+
+
+async def application_rows(intent: Intent, applications: Sequence[Application]) -> list[ApplicationRow]:
+    ports = await container_ports(intent.store, intent.project) if applications else []
+    return [
+        {
+            "name": application.name,
+            "id": application.id,
+            "project": application.project,
+            "hosts": sorted(application.hosts),
+            "default_hosts": list(application.default_hosts),
+            "services": placement_rows(application, ports),
+        }
+        for application in applications
+    ]

@@ -1,0 +1,119 @@
+"""The applications of a project. Each change is a function of the stored record, so hosts can deploy at once.
+
+Hosts are not checked: a service stays with a deleted host, which has its data, until an operator places it.
+"""
+
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from plait.intent.commit.transactions import (
+    Failed,
+    Plan,
+    carry_out,
+    plan_change,
+    plan_creation,
+    plan_deletion,
+)
+from plait.intent.errors import NotFound
+from plait.intent.lookup import listing, names
+from plait.intent.objects import NamedObjects
+from plait.model.applications import Application, ApplicationService, Mode
+from plait.model.entities import Network, Port
+from plait.store import keys
+from plait.store.api import Reader
+from plait.store.reads import readable
+
+
+async def container_ports(store: Reader, project: str) -> list[Port]:
+    """Return the ports in those networks of a project that a host's Docker has."""
+    claims, docked = await store.snapshots([names.name_key(Network, project, ""), keys.DOCKED])
+    networks = {claim.value.decode() for claim in claims.items.values()}
+    networks &= {key.removeprefix(keys.DOCKED).partition("/")[0] for key in docked.items}
+    snapshots = await store.snapshots([keys.port.prefix(id) for id in sorted(networks)]) if networks else []
+    return [port for snapshot in snapshots for port in readable(Port, snapshot.items)]
+
+
+class Applications(NamedObjects[Application]):
+    """The applications of one project."""
+
+    kind = Application
+
+    async def list(self) -> list[Application]:
+        """Return all of the project, by name."""
+        return await listing.things(self.store, Application, keys.APPLICATIONS, self.project)
+
+    async def named(self, name: str) -> Application | None:
+        """Return the application of a Compose project, if it has one. Raises Invalid."""
+        return (await names.find_all(self.store, Application, self.project, [name])).get(name)
+
+    def blank(self, name: str) -> Application:
+        """Return an application without services, which is not stored. Raises Invalid."""
+        return Application(id=names.new_id(), name=name, project=self.project)
+
+    async def change(self, ref: str, edit: Callable[[Application], Application]) -> Application:
+        """Store the result of `edit`, which gets a blank one if there is none. Raises Invalid."""
+
+        async def make(failed: Failed) -> Plan[Application]:
+            try:
+                before, revision = await self.find(ref)
+            except NotFound:
+                return plan_creation(edit(self.blank(ref)))
+            return plan_change(before, edit(before), revision)
+
+        return await carry_out(self.store, make, f"application {ref!r}")
+
+    async def create(self, name: str, *, default_hosts: Iterable[str] = ()) -> Application:
+        """Create an application without services. Raises Taken, Invalid."""
+        hosts = tuple(sorted({*default_hosts}))
+
+        async def make(failed: Failed) -> Plan[Application]:
+            await self._refuse_taken(name, failed)
+            return plan_creation(replace(self.blank(name), default_hosts=hosts))
+
+        return await carry_out(self.store, make, f"application {name!r}")
+
+    async def set(self, ref: str, *, default_hosts: Iterable[str]) -> Application:
+        """Replace the hosts of new services. Raises NotFound, Invalid."""
+        return await self._update(ref, {"default_hosts": tuple(sorted({*default_hosts}))})
+
+    async def place(
+        self, ref: str, service: str, hosts: Iterable[str], *, mode: Mode | None = None
+    ) -> Application:
+        """Replace the hosts of a service. A missing service or application is created. Raises Invalid."""
+        hosts = tuple(hosts)
+
+        def edit(before: Application) -> Application:
+            placed = (before.service_named(service) or ApplicationService(name=service)).at(hosts)
+            return before.with_services((*before.services, replace(placed, mode=mode or placed.mode)))
+
+        return await self.change(ref, edit)
+
+    async def forget(self, ref: str, service: str) -> Application:
+        """Remove a service. Raises NotFound."""
+
+        def edit(before: Application) -> Application:
+            if before.service_named(service) is None:
+                remedy = f"see 'plait application show {before.name}{before.project_option}'"
+                raise NotFound(f"application {before.name!r} has no service {service!r}", remedy)
+            return before.with_services(other for other in before.services if other.name != service)
+
+        return await self.change((await self.get(ref)).name, edit)
+
+    async def leave(self, ref: str, host: str) -> None:
+        """Take all services from a host, and delete the application with its last host. Raises NotFound."""
+
+        async def make(failed: Failed) -> Plan[Application]:
+            before, revision = await self.find(ref)
+            after = before.with_host(host, ())
+            return plan_change(before, after, revision) if after.hosts else plan_deletion(before, revision)
+
+        await carry_out(self.store, make, f"application {ref!r}")
+
+    async def delete(self, ref: str) -> Application:
+        """Remove an application; its containers run on. Raises NotFound."""
+
+        async def make(failed: Failed) -> Plan[Application]:
+            return plan_deletion(*await self.find(ref))
+
+        return await carry_out(self.store, make, f"application {ref!r}")

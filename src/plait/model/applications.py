@@ -1,0 +1,137 @@
+"""An application: the services of a Compose project, and the hosts that each belongs to. Pure.
+
+Plait starts no container by this record. Compose deploys, and a host refuses the services of other hosts.
+"""
+
+from collections.abc import Collection, Iterable
+from enum import StrEnum
+from typing import ClassVar, Self
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.entities import DEFAULT_PROJECT, Port, ProjectObject
+from plait.model.policy import Action, Group
+
+MAX_SERVICES = 500
+
+
+class Mode(StrEnum):
+    """A server always runs, and a job ends. An optional service needs no host. An unseen one has no port."""
+
+    SERVER = "server"
+    JOB = "job"
+    OPTIONAL = "optional"
+    UNSEEN = "unseen"
+
+
+def service_name(text: str) -> str:
+    """Return the name of a service of Compose. Raises Invalid."""
+    if "/" in text or not checks.is_workload(text):
+        raise Invalid(f"service {text[:100]!r} is not a name", "write it as the Compose file does")
+    return text
+
+
+class ApplicationService(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A service without `hosts` is not placed, and may start anywhere.
+
+    `networks` and `groups`: the names of its networks, and those in its labels, at the last move.
+    """
+
+    name: str
+    hosts: tuple[str, ...] = ()
+    mode: Mode = Mode.SERVER
+    networks: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        service_name(self.name)
+        for host in self.hosts:
+            checks.name(host, "host")
+
+    def at(self, hosts: Iterable[str]) -> Self:
+        return replace(self, hosts=tuple(sorted(set(hosts))))
+
+    def is_refused_on(self, host: str) -> bool:
+        return bool(self.hosts) and host not in self.hosts
+
+
+class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
+    """`name` is that of the Compose project. A move places new services on the `default_hosts`."""
+
+    kind: ClassVar[str] = "application"
+
+    id: str
+    name: str
+    project: str = DEFAULT_PROJECT
+    services: tuple[ApplicationService, ...] = ()
+    default_hosts: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        checks.name(self.id, "application id")
+        checks.name(self.name, self.kind)
+        checks.name(self.project, "project")
+        checks.at_most(MAX_SERVICES, self.services, "services", f"application {self.name!r}")
+        for host in self.default_hosts:
+            checks.name(host, "host")
+
+    @property
+    def hosts(self) -> set[str]:
+        return {host for service in self.services for host in service.hosts}
+
+    @property
+    def project_option(self) -> str:
+        """The option that commands about it need, behind a space."""
+        return "" if self.project == DEFAULT_PROJECT else f" --project {self.project}"
+
+    def service_named(self, name: str) -> ApplicationService | None:
+        return next((service for service in self.services if service.name == name), None)
+
+    def services_of(self, host: str) -> set[str]:
+        return {service.name for service in self.services if host in service.hosts}
+
+    def workload(self, service: str) -> str:
+        """Return the `Port.workload` of a service's containers."""
+        return f"{self.name}/{service}"
+
+    def with_services(self, services: Iterable[ApplicationService]) -> Self:
+        """Return it with exactly these services. Of two with one name, the later counts."""
+        by_name = {service.name: service for service in services}
+        return replace(self, services=tuple(by_name[name] for name in sorted(by_name)))
+
+    def with_host(self, host: str, services: Collection[str], *, is_default: bool = False) -> Self:
+        """Return it with exactly these of its services on a host. Other hosts keep theirs."""
+
+        def hosts(before: Iterable[str], is_among: bool) -> tuple[str, ...]:
+            return tuple(sorted({*before, host} if is_among else {*before} - {host}))
+
+        placed = (service.at(hosts(service.hosts, service.name in services)) for service in self.services)
+        return replace(self, services=tuple(placed), default_hosts=hosts(self.default_hosts, is_default))
+
+
+def running_ports(application: Application, ports: Iterable[Port]) -> dict[str, list[Port]]:
+    """Return the ports of each service, also of one that the record lacks. `compose run` does not count."""
+    running: dict[str, list[Port]] = {service.name: [] for service in application.services}
+    for port in ports:
+        name, _, service = (port.workload or "").partition("/")
+        is_own = service and port.host and (port.project, name) == (application.project, application.name)
+        if is_own and not port.shown_name.startswith(f"{name}-{service}-run-"):
+            running.setdefault(service, []).append(port)
+    return dict(sorted(running.items()))
+
+
+def hosts_of(ports: Iterable[Port]) -> list[str]:
+    return sorted({port.host for port in ports if port.host})
+
+
+def open_services(application: Application, ports: Iterable[Port], groups: Iterable[Group]) -> list[str]:
+    """Return the running services that no group closes, if the application is closed.
+
+    It is closed if most of its running services are. A group for the database alone does not close it.
+    """
+    closing = {group.id for group in groups if Action.DENY in (group.ingress, group.egress)}
+    running = {name: own for name, own in running_ports(application, ports).items() if own}
+    unfiltered = [name for name, own in running.items() if all(closing.isdisjoint(p.groups) for p in own)]
+    return unfiltered if 2 * len(unfiltered) < len(running) else []

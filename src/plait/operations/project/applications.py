@@ -1,0 +1,84 @@
+"""`plait application`: the services of Compose projects, and their hosts."""
+
+import click
+
+from plait.fields.applications import ApplicationRow, application_rows
+from plait.intent.lookup.known_hosts import known_hosts
+from plait.model.applications import Application, Mode
+from plait.operations.lists import ListOf
+from plait.operations.objects import Collection
+from plait.operations.operation import Context, Operations, names_of
+from plait.operations.parameters import OneOf
+from plait.operations.results import Columns, Result, Row, Table
+
+_SERVICES = Columns(("service", "mode", "belongs_to", "runs_on", "containers"), spare=("containers",))
+
+
+def _in_short(row: ApplicationRow) -> Row:
+    return {**row, "services": [service["service"] for service in row["services"]]}
+
+
+LIST = ListOf(
+    ApplicationRow, Columns(("name", "hosts", "services"), wide=("default_hosts", "id")), in_short=_in_short
+)
+
+application = Operations(
+    "application",
+    "Manage applications: the services of a Compose project, and the hosts of each.",
+    "APPLICATION is the name of the Compose project. 'plait docker move' creates its application. A host "
+    "refuses to start a service that belongs to other hosts.",
+)
+APPLICATIONS = Collection(
+    application, Application, lambda intent: intent.applications, application_rows, ApplicationRow
+)
+APPLICATIONS.plain_list("List the project's applications.", LIST, "plait application list")
+
+
+@application.operation("show", "plait application show shop")
+@APPLICATIONS.argument
+async def show(context: Context, application: str) -> Result[ApplicationRow]:
+    """Show where each service belongs, and where it runs."""
+    row = await APPLICATIONS.read(context.intent, application)
+    return Result(row, [Table(row["services"], _SERVICES)])
+
+
+@application.operation("create", "plait application create blog")
+@click.argument("name")
+async def create(context: Context, name: str) -> Result[ApplicationRow]:
+    """Create an application, to place its services before their first deployment."""
+    return await APPLICATIONS.named(context, await context.intent.applications.create(name))
+
+
+@application.operation("place", "plait application place shop api h1 h2")
+@APPLICATIONS.argument
+@click.argument("service")
+@click.argument("hosts", metavar="HOST...", nargs=-1, required=True, shell_complete=names_of("host"))
+@click.option("--mode", type=OneOf(Mode), help="Only a server has to run [default: as before, or server].")
+async def place(
+    context: Context, application: str, service: str, hosts: tuple[str, ...], mode: str | None
+) -> Result[ApplicationRow]:
+    """Set the hosts of a service, which may be new.
+
+    No container starts or stops. Each host follows at its next 'plait docker move'. Volumes do not move.
+    """
+    applications = context.intent.applications
+    before = await applications.get(application)
+    await known_hosts(context.store, hosts)
+    placed = await applications.place(before.name, service, hosts, mode=Mode(mode) if mode else None)
+    if (former := before.service_named(service)) and (left := ", ".join(sorted({*former.hosts} - {*hosts}))):
+        context.warn(f"service {service!r} can't start on {left} any more, and its volumes stay there")
+    return await APPLICATIONS.named(context, placed)
+
+
+@application.operation("forget", "plait application forget shop mailer")
+@APPLICATIONS.argument
+@click.argument("service")
+async def forget(context: Context, application: str, service: str) -> Result[ApplicationRow]:
+    """Remove a service from an application. Its containers run on."""
+    return await APPLICATIONS.named(context, await context.intent.applications.forget(application, service))
+
+
+APPLICATIONS.plain_delete(
+    "Delete applications. Their containers run on, and may start on any host.",
+    "plait application delete shop",
+)

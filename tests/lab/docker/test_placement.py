@@ -1,0 +1,71 @@
+"""The driver refuses a service that belongs to other hosts, whatever Compose was told."""
+
+from functools import partial
+
+import pytest
+from tests.lab.docker.containers import problems
+from tests.lab.docker.outage import needs_store
+
+from plait.lab.errors import CommandError
+from plait.lab.waiting import wait_until
+
+SERVER = "image: lab, command: [httpd, -f], stop_signal: SIGKILL, restart: always"
+
+
+@pytest.fixture
+def place(lab, engines):
+    yield lambda service, *hosts: lab.frontend.run(lambda to: to.applications.place("pad", service, hosts))
+    lab.frontend.run(lambda intent: intent.applications.delete("pad"))
+    lab.host("h2").ask("moved", project="pad", folder="/pad", services=[])
+
+
+@pytest.fixture
+def compose(engines, network, place, tmp_path):
+    """Compose on h2. No service waits for another, so Docker starts them at the same time."""
+    place("db", "h1")
+    place("app", "h1", "h2")
+    (file := tmp_path / "compose.yaml").write_text(f"""\
+name: pad
+services:
+  app: {{{SERVER}}}
+  db: {{{SERVER}}}
+  outside: {{{SERVER}, network_mode: none, profiles: [more]}}
+networks: {{default: {{name: {network(hosts=("h2",))}, external: true}}}}
+""")
+    return partial(engines["h2"].compose, f"--file={file}")
+
+
+def state(engines, service):
+    return engines["h2"].ask("GET", f"/containers/pad-{service}-1/json")["State"]
+
+
+def test_another_host_s_service_starts_only_by_compose_run_until_it_is_placed_here(engines, compose, place):
+    with pytest.raises(CommandError, match="service pad/db belongs to h1, not to h2"):
+        compose("up", "--detach")
+    assert state(engines, "db")["StartedAt"].startswith("0001")
+    assert "belongs" not in state(engines, "app")["Error"]
+    compose("up", "--detach", "app")
+    assert compose("run", "--rm", "-T", "db", "echo", "works").strip() == "works"
+    place("db", "h2")
+    compose("up", "--detach")
+    assert state(engines, "db")["Running"]
+
+
+@pytest.mark.slow
+@needs_store("placing")
+def test_a_changed_placement_is_reported_and_stops_no_running_container(lab, engines, compose, place):
+    compose("up", "--detach", "app")
+    place("app", "h1")
+    wait_until(lambda: "'pad-app-1' runs here" in problems(lab, "h2"), "the host reports the container")
+    assert state(engines, "app")["Running"]
+    place("app", "h2")
+    wait_until(lambda: problems(lab, "h2") == "ok", "the report ends")
+
+
+@pytest.mark.slow
+def test_a_start_without_the_driver_is_stopped_on_a_host_of_the_application(lab, engines, compose, place):
+    place("outside", "h1")
+    lab.host("h2").ask("moved", project="pad", folder="/pad", services=[], placed_in="default")
+    compose("up", "--detach", "outside")
+    wait_until(lambda: "'pad-outside-1' was stopped" in problems(lab, "h2"), "the host stops the container")
+    assert not state(engines, "outside")["Running"]

@@ -1,0 +1,109 @@
+"""Applications in commands, files and the status, on the store of a real cluster with a split project.
+
+h1 runs `web`, `api` and `db`, and h2 runs `worker`. The labels of `db` and `worker` give them groups.
+"""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from tests.releases.running import restore_store
+
+from plait.intent import Intent
+from plait.model.applications import Application, ApplicationService, running_ports
+from plait.model.entities import Port
+from plait.store.memory import MemoryStore
+
+from .conftest import Cli
+
+RELEASE = Path(__file__).parents[2] / "releases/b61fbb31"
+SHOP = "applications: {shop: {placement: {web: h1, api: h1, db: h1, worker: [h2]}}}"
+
+
+@pytest.fixture
+def apply(plait: Cli, tmp_path: Path):
+    def apply(text: str, *options: str) -> None:
+        (file := tmp_path / "file.yaml").write_text(text)
+        answer = plait("apply", "-f", str(file), *options)
+        assert answer.code == 0, answer.err
+
+    return apply
+
+
+@pytest.fixture(autouse=True)
+def _shop(plait: Cli, apply) -> None:
+    restore_store(RELEASE, plait)
+    apply(SHOP)
+
+
+def problems(plait: Cli) -> list[str]:
+    listed = plait("status", "-o", "json").json["problems"]
+    return [each["text"].partition(": ")[0] for each in listed if each["kind"] == "application"]
+
+
+def placement(plait: Cli) -> dict[str, tuple[list[str], list[str]]]:
+    services = plait.ok("application", "show", "shop", "-o", "json").json["services"]
+    return {each["service"]: (each["belongs_to"], each["containers"]) for each in services}
+
+
+def test_an_application_shows_where_each_service_belongs_and_runs(plait: Cli) -> None:
+    assert "can't start on h2 any more" in plait("application", "place", "shop", "worker", "h1").err
+    assert placement(plait)["worker"] == (["h1"], ["shop-worker-1@h2"])
+    assert placement(plait)["web"] == (["h1"], ["shop-web-1@h1"])
+    assert plait.ok("application", "list").out.split()[-3:] == ["shop", "h1", "api,db,web,worker"]
+    assert plait.audit() == []
+
+
+def test_the_status_names_the_services_that_run_nowhere_or_have_no_host(plait: Cli, apply) -> None:
+    assert problems(plait) == []
+    more = "mailer: h2, new: {}, migrate: {hosts: h1, mode: job}, debug: {mode: optional}"
+    apply(f"applications: {{shop: {{placement: {{{more}}}}}, blog: {{placement: {{a: h1, b: h2}}}}}}")
+    plait.ok("application", "forget", "shop", "worker")
+    assert set(problems(plait)) == {
+        "service 'mailer' runs nowhere",
+        "service 'new' has no host, and runs nowhere",
+        "service 'worker' has no host, and runs on h2",
+        "none of its services runs",
+    }
+
+
+def test_the_status_names_an_open_service_of_a_closed_application_until_its_remedy_is_run(plait: Cli) -> None:
+    plait.ok("group", "create", "front", "--container", "shop/web")
+    plait.ok("group", "create", "lax", "--container", "shop/api", "--ingress", "allow")
+    assert problems(plait) == ["service 'api' has no security group, unlike most others"]
+    (remedy,) = (p["remedy"] for p in plait("status", "-o", "json").json["problems"] if p["name"] == "shop")
+    plait.ok(*remedy.split("'")[1].split()[1:])
+    assert problems(plait) == []
+
+
+def test_pruning_keeps_an_application_that_the_files_do_not_mention(plait: Cli, apply) -> None:
+    before = placement(plait)
+    apply("groups: {other: {}}", "--prune", "--yes")
+    assert placement(plait) == before
+    apply(SHOP.replace("db: h1, ", ""), "--prune", "--yes")
+    assert placement(plait) == before | {"db": ([], ["shop-db-1@h1"])}
+
+
+def test_a_wrong_name_changes_nothing(refused) -> None:
+    refused("application", "place", "shop", "db", "h9", says="known hosts are h1, h2")
+    refused("application", "place", "shop", "shop/db", "h1", says="'shop/db' is not a name")
+    refused("application", "place", "shoq", "db", "h1", says="no application 'shoq'")
+    refused("application", "forget", "shop", "bd", says="has no service 'bd'")
+    refused("application", "create", "shop", says="already")
+
+
+def test_hosts_that_deploy_at_once_keep_each_other_s_services() -> None:
+    async def work() -> Application:
+        applications = Intent(MemoryStore()).applications
+        await asyncio.gather(*(applications.place("shop", f"s{n}", [f"h{n}"]) for n in range(5)))
+        (stored,) = await applications.list()
+        return stored
+
+    assert [service.hosts for service in asyncio.run(work()).services] == [(f"h{n}",) for n in range(5)]
+
+
+def test_a_container_of_compose_run_is_no_running_service() -> None:
+    shop = Application(id="a", name="shop", services=(ApplicationService(name="db"),))
+    names = {"name": "shop-db-run-0123456789ab", "workload": "shop/db"}
+    port = Port(id="p", network="n", mac="02:00:00:00:00:01", host="h2", **names)
+    assert running_ports(shop, [port]) == {"db": []}
