@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
-from socket import SOCK_DGRAM
+from pathlib import Path
+from socket import SOCK_DGRAM, SOCK_STREAM, create_server
 
 import dns.message
 import pytest
@@ -24,9 +25,11 @@ from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Logged, Protocol
 from plait.model.services import ServicePort
+from plait.net.namespaces import inside
 from plait.wire.internet import PROTO_IGMP
 
-PERCENT = 0.5 if uses_kernel_datapath() else 0.01
+_KERNEL_SIZE = Path("/proc/sys/net/netfilter/nf_conntrack_max")
+PERCENT = 0.15 if uses_kernel_datapath() else 0.01
 """Some hundred connections in either tracker."""
 
 
@@ -95,6 +98,40 @@ def test_a_port_with_too_many_connections_opens_no_more_until_they_have_ended(
         noisy.host.switch.appctl("dpctl/flush-conntrack")
         wait_until(lambda: "connections" not in restraints(noisy), "the port is open again")
         assert connect(noisy, server.v4, TCP_PORT) == "server"
+
+
+@pytest.mark.slow
+def test_the_status_names_a_port_before_it_reaches_its_limit(
+    lab: Lab, ends: tuple[Endpoint, Endpoint, Endpoint]
+) -> None:
+    """In the kernel, closed connections beyond the limit come first, and don't count."""
+    noisy, _, server = ends
+    switch, is_kernel = noisy.host.switch, uses_kernel_datapath()
+    size = _KERNEL_SIZE.read_text() if is_kernel else switch.appctl("dpctl/ct-get-maxconns")
+    limit = int(int(size) * PERCENT / 100)
+
+    def open_some(number: int) -> None:
+        for _ in range(number):
+            stack.enter_context(client_socket(noisy, server.v4, SOCK_STREAM)).connect((server.v4, 7999))
+            stack.enter_context(listener.accept()[0])
+
+    with inside(server.namespace, lambda: create_server(("", 7999))) as listener, ExitStack() as stack:
+        for _ in range(limit + 1 if is_kernel else 0):
+            open_some(1)
+            stack.close()
+        if not is_kernel:
+            open_some(limit // 5)
+            wait_until(lambda: "zone=" in switch.appctl("dpctl/ct-get-limits"), "the switch counts by zone")
+            stack.close()
+            wait_until(
+                lambda: not switch.appctl("dpctl/flush-conntrack") + switch.appctl("dpctl/dump-conntrack"),
+                "the tracker is empty",
+            )
+        open_some(limit * 85 // 100)
+        wait_until(lambda: "is near for 1 port (noisy)" in warnings(lab), "the status names the port")
+        assert not restraints(noisy)
+    switch.appctl("dpctl/flush-conntrack")
+    wait_until(lambda: "is near" not in warnings(lab), "the warning has ended")
 
 
 def test_a_port_that_floods_the_agent_leaves_half_of_the_meter_to_others(

@@ -9,6 +9,7 @@ Source: include/uapi/linux/netfilter/nfnetlink_conntrack.h.
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple, NewType
 
@@ -19,7 +20,8 @@ _NETLINK_NETFILTER = 12
 _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2  # NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_*
 _ACKNOWLEDGE = 0x4
 _GENERIC_BYTES = 4  # nfgenmsg: family, version, resource
-_ORIGINAL, _REPLY, _ID, _ZONE = 1, 2, 12, 18  # CTA_*
+_ORIGINAL, _REPLY, _PROTOINFO, _ID, _ZONE = 1, 2, 4, 12, 18  # CTA_*
+_CLOSED = {(1, 1, bytes([state])) for state in (7, 8)}  # CTA_PROTOINFO_TCP, its _STATE: TIME_WAIT, CLOSE
 _IP, _PROTOCOL = 1, 2  # CTA_TUPLE_*
 _SOURCE, _DESTINATION = {4: 1, 16: 3}, {4: 2, 16: 4}  # CTA_IP_*, by the address's length in bytes
 _NUMBER, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3  # CTA_PROTO_*
@@ -117,14 +119,19 @@ def _connection(original: bytes, reply: bytes) -> Connection:
     )
 
 
-def count_by_zone() -> Counter[int]:
-    """Return the number of connections in each zone but 0. Blocks and raises as `find` does."""
-    counts = Counter[int]()
+def count_by_zone() -> tuple[Counter[int], Counter[int]]:
+    """Return the counts of all and of closed connections, by zone. Blocks and raises as `find`."""
+    counts, closed = Counter[int](), Counter[int]()
     for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES)):
-        zone = next((value for kind, value in attributes(body[_GENERIC_BYTES:]) if kind == _ZONE), None)
-        if zone is not None:
-            counts[int.from_bytes(zone, "big")] += 1
-    return counts
+        found = {kind & _KIND: value for kind, value in attributes(body[_GENERIC_BYTES:])}
+        counts[zone := int.from_bytes(found.get(_ZONE, b""), "big")] += 1
+        closed[zone] += _is_closed(found.get(_PROTOINFO, b""))
+    return counts, closed
+
+
+@lru_cache(maxsize=256)
+def _is_closed(protocol_info: bytes) -> bool:
+    return not _CLOSED.isdisjoint(_fields(protocol_info))
 
 
 def _wanted(connections: FlushConnections) -> _Wanted:

@@ -2,22 +2,25 @@
 
 Connection limits: ports and projects with too many conntrack entries can't open new connections.
 
-    each second: how full is the tracker? --full enough--> how many has each zone? --> the crowded ports
+    every 1 to 10 s: how full is the tracker? --full enough--> how many has each zone? --> the crowded ports
 
 Rule 1: the datapaths' own limits of zones refuse nothing; flows do.
 Rule 2: while the tracker can't be read, throttled ports stay throttled.
+Rule 3: the kernel's closed connections count only against a project beside others, never against a port.
 
 While the tracker has spare capacity, only its total is read. From 7.5 % on, the zones of the userspace
 tracker get limits that are never reached, because only limited zones are counted; that replaces an operator's
-default limit. From 67.5 % on, the kernel's table is read, for at most a tenth of the time.
+default limit. From 60 % on, the kernel's table is read, for at most a tenth of the time.
 
 The reasons for rule 1: the userspace tracker forwards a packet that it refuses to commit, so the packet would
 leave without NAT. The kernel walks a list for each new connection in a limited zone.
 """
 
 import asyncio
+import math
 import re
-from collections.abc import Mapping, Set
+from collections import Counter
+from collections.abc import Set
 from time import monotonic
 
 import structlog
@@ -26,10 +29,12 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import conntrack_usage
-from plait.features.port_limits.fairness import OPENS_AGAIN, crowded
+from plait.features.port_limits.fairness import Census
 from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
+from plait.features.port_limits.tracker import KernelTracker
 from plait.flows.zones import nat_zone
-from plait.model.entities import LiveHost
+from plait.intent.errors import some
+from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.view.records import Attachment
 from plait.net import conntrack
@@ -39,7 +44,11 @@ from plait.net.vswitch.types import USERSPACE
 
 log = structlog.get_logger("plait.shares")
 
-TICK_S = 1.0
+TICK_S, LONGEST_TICK_S = 1.0, 10.0
+_FILLS_PER_S = 20_000
+"""The tracker is read again before a port could come near its limit at this rate of first packets."""
+NEAR = 0.8
+"""The status names a port from this part of its limit on."""
 COUNTED_FROM = 0.1
 """The userspace tracker counts each zone's connections once this fraction of a limit is in use."""
 _PAUSE_FACTOR = 10
@@ -55,6 +64,17 @@ UNCOUNTED = FaultKind(
     "run 'plait doctor'",
     is_warning=True,
 )
+NEARLY_CROWDED = FaultKind(
+    "connections-near-limit",
+    "the limit on connections is near for {ports}, in a tracker of {limit} entries",
+    "close idle connections, or run '{command}'",
+    is_warning=True,
+)
+
+
+def pause_s(spare: float) -> float:
+    """Return the time until the next reading, while so many more entries would need no action."""
+    return min(max(spare / _FILLS_PER_S, TICK_S), LONGEST_TICK_S)
 
 
 class ConnectionLimits(Part):
@@ -67,59 +87,82 @@ class ConnectionLimits(Part):
         self._port_share = config.port_connections_percent / 100
         self._project_share = config.project_connections_percent / 100
         self._smallest_share = min(self._port_share, self._project_share)
+        self._kernel = KernelTracker()
 
     async def run(self) -> None:
-        """Run until cancelled, unless all limits are disabled."""
+        """Run until cancelled."""
         await self._engine.gate.opened()
         if self._smallest_share >= 1:
             self._close(set())
         problem = ""
-        while self._smallest_share < 1:
-            began, is_userspace = monotonic(), self._is_userspace()
+        while True:
+            spare = 0.0
             try:
-                await self._check(is_userspace=is_userspace)
+                spare = await self._check(is_userspace=self._is_userspace())
                 self._engine.faults.clear("connections")
             except (AppctlError, Unreachable, OSError) as error:
                 self._engine.faults.set("connections", UNCOUNTED(error=error))
                 if problem != (problem := str(error)):
                     log.warning("connections can't be counted, so ports have no share", reason=problem)
-            await asyncio.sleep(max(TICK_S, 0 if is_userspace else _PAUSE_FACTOR * (monotonic() - began)))
+            await asyncio.sleep(pause_s(spare))
 
     def _is_userspace(self) -> bool:
         here = self._engine.view.get(LiveHost, self._engine.view.host)
         return here is not None and here.datapath == USERSPACE
 
-    async def _check(self, *, is_userspace: bool) -> None:
+    async def _check(self, *, is_userspace: bool) -> float:
+        """Return the number of further entries that need no action."""
         room = await conntrack_usage(self._rundir, is_userspace=is_userspace)
         if room is None:
-            return
+            return 0
         total, limit = room
-        # No port can exceed its percentage of the free entries before the tracker is that full.
-        plenty = self._smallest_share * limit * (COUNTED_FROM if is_userspace else OPENS_AGAIN)
-        if not limit or total < plenty:
+        if not is_userspace:
+            limit = self._kernel.adjust(total, limit)
+        # No port can come near its percentage of the free entries before the tracker is that full.
+        plenty = self._smallest_share * limit * (COUNTED_FROM if is_userspace else NEAR) or math.inf
+        if total < plenty or self._smallest_share >= 1:
             self._close(set())
-            return
-        view = self._engine.view
-        tenants = {each.ofport: tenant_at(view, each.ofport) for each in view.all(Attachment)}
-        zones = {zone for ofport in tenants for zone in (ofport, nat_zone(ofport))}
-        counting = self._in_switch(zones) if is_userspace else asyncio.to_thread(conntrack.count_by_zone)
-        counts = await counting
-        held = {
-            tenant: counts.get(ofport, 0) + counts.get(nat_zone(ofport), 0)
-            for ofport, tenant in tenants.items()
-            if tenant is not None
-        }
-        shares = {"port_share": self._port_share, "project_share": self._project_share}
-        before = {each for each in held if each.port in self._throttled.crowded}
-        self._close({each.port for each in crowded(held, total=total, room=limit, before=before, **shares)})
+            self._engine.faults.clear(NEARLY_CROWDED.code)
+            return plenty - total
+        view, began = self._engine.view, monotonic()
+        ofports = (each.ofport for each in view.all(Attachment))
+        zones = {tenant: (at, nat_zone(at)) for at in ofports if (tenant := tenant_at(view, at))}
+        if is_userspace:
+            counts = await self._in_switch({zone for own in zones.values() for zone in own})
+            command = f"ovs-appctl dpctl/ct-set-maxconns {2 * limit}"
+            self._judge(Census(zones, counts, Counter(), total, limit), command)
+        else:
+            counts, closed = await asyncio.to_thread(conntrack.count_by_zone)
+            command = f"sysctl net.netfilter.nf_conntrack_max={2 * limit}"
+            self._judge(Census(zones, counts, closed, counts.total(), limit), command)
+            await asyncio.sleep(_PAUSE_FACTOR * (monotonic() - began) - TICK_S)
+        return 0
 
-    async def _in_switch(self, zones: Set[int]) -> Mapping[int, int]:
+    def _judge(self, census: Census, command: str) -> None:
+        """Close the ports beyond their limits, and report those near them. `command` enlarges the tracker."""
+        view = self._engine.view
+        ports = {tenant: port for tenant in census.zones if (port := view.get(Port, tenant.port))}
+        # The proxy's public port is in Plait's own project, which is nobody's neighbour.
+        has_neighbours = len({port.project for port in ports.values() if not port.is_auxiliary}) > 1
+        shares = self._port_share, self._project_share if has_neighbours else 1
+        beyond = census.crowded(
+            *shares, before={each for each in ports if each.port in self._throttled.crowded}
+        )
+        self._close({each.port for each in beyond})
+        near = census.crowded(*(share * NEAR if share < 1 else 1 for share in shares), before=set()) - beyond
+        if names := sorted(ports[each].name for each in near & ports.keys()):
+            fault = NEARLY_CROWDED(ports=some("port", names), limit=f"{census.limit:,}", command=command)
+            self._engine.faults.set(NEARLY_CROWDED.code, fault)
+        else:
+            self._engine.faults.clear(NEARLY_CROWDED.code)
+
+    async def _in_switch(self, zones: Set[int]) -> Counter[int]:
         """Return the counts of zones. The switch counts only in those with a limit, until it restarts."""
         answer = await appctl(self._rundir, "dpctl/ct-get-limits", _DATAPATH)
         counts = {int(zone): int(count) for zone, count in _ZONE.findall(answer)}
         if limits := [f"zone={zone},limit={_NEVER_REACHED}" for zone in sorted(zones - counts.keys())]:
             await appctl(self._rundir, "dpctl/ct-set-limits", _DATAPATH, *limits)
-        return counts
+        return Counter(counts)
 
     def _close(self, ports: Set[str]) -> None:
         if closed := ports - self._throttled.crowded:

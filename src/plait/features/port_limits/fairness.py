@@ -9,6 +9,7 @@ host with one server, or too large for a host with a thousand ports.
 
 from collections import Counter
 from collections.abc import Mapping, Set
+from functools import partial
 from typing import NamedTuple
 
 OPENS_AGAIN = 0.9
@@ -54,6 +55,28 @@ def crowded(
         if is_beyond(count, port_share, tenant)
         or (len(of_project) > 1 and is_beyond(of_project[tenant.project], project_share, tenant))
     }
+
+
+class Census(NamedTuple):
+    """A tracker with `total` of `limit` entries. `counts` has those of each zone; some are `closed`."""
+
+    zones: Mapping[TenantPort, tuple[int, ...]]
+    counts: Counter[int]
+    closed: Counter[int]
+    total: int
+    limit: int
+
+    def crowded(self, port_share: float, project_share: float, *, before: Set[TenantPort]) -> set[TenantPort]:
+        """See `crowded`. For a port's own limit, closed connections count as free entries."""
+        judge = partial(crowded, room=self.limit, before=before)
+        still_open, in_use = self._held(self.counts - self.closed), self.total - self.closed.total()
+        ports = judge(still_open, total=in_use, port_share=port_share, project_share=1)
+        return ports | judge(
+            self._held(self.counts), total=self.total, port_share=1, project_share=project_share
+        )
+
+    def _held(self, counts: Counter[int]) -> dict[TenantPort, int]:
+        return {tenant: sum(counts[zone] for zone in zones) for tenant, zones in self.zones.items()}
 
 
 def flooders(sent: Mapping[TenantPort, int]) -> set[TenantPort]:
