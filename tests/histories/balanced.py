@@ -39,6 +39,7 @@ def service(draw: st.DrawFn) -> tuple[str, Service]:
         ports=tuple(draw(st.lists(st.sampled_from(PORTS), max_size=3, unique=True))),
         affinity=draw(st.sampled_from(tuple(Affinity))),
         is_local=draw(st.booleans()),
+        prefers_local=draw(st.booleans()),
         health=draw(st.sampled_from([None, HealthCheck(Check.TCP)])),
     )
 

@@ -246,3 +246,12 @@ def test_an_address_is_local_if_the_host_or_one_of_its_endpoints_has_it() -> Non
     assert goes_to(out(ask(hosts, A, 4)), "172.16.0.1", 8080)
     assert goes_to(out(ask(hosts, B, 4)), "172.16.0.2", 8080)
     delivered(ask(hosts_with(LOCAL, at(B.ip), at(C.ip, slot=1)), A, 4), C)
+
+
+@both
+def test_a_service_prefers_local_backends_and_falls_back_for_each_port(version: int) -> None:
+    far, near = (replace(SHOP, prefers_local=True), backend(B, 0)), backend(C, 1)
+    delivered(ask(hosts_with(*far, near), A, version), C)
+    delivered(ask(hosts_with(*far), A, version), B)
+    for unfit in (replace(near, is_draining=True), replace(near, ports=SHOP.ports[-1:])):
+        delivered(ask(hosts_with(*far, unfit), A, version), B)

@@ -92,12 +92,17 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
     here = [found for each in backends for found in _ofports(lens, service, each)]
     allowed = [each for each in backends if not service.is_local or is_here(lens, service, each)]
     taking = taking_of(lens, service, allowed)
+    preferred = [each for each in taking if service.prefers_local and is_here(lens, service, each)]
     ports = [
         each._replace(clients=client_table(service, each.port, backends, side="inside")) for each in ports
     ]
     is_certain = _is_certain(ports, backends)
     for address in service.ips:
-        by_port = {each: dealt(backends, taking, address, each.port) for each in ports}
+        by_port = {
+            each: dealt(backends, preferred, address, each.port)
+            or dealt(backends, taking, address, each.port)
+            for each in ports
+        }
         for numbered, by_slot in by_port.items():
             yield from _chosen(service, numbered, by_slot, address)
         yield from _in_fragments(service, by_port, address, is_certain=is_certain)

@@ -29,6 +29,7 @@ class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
 
     `reason`: why it does not get there, or its answer not back. `is_sender`: it is the sender itself.
     `excluded`: why it gets none of these connections, although it is alive and not draining.
+    `is_preferred`: it is on the sender's host, and the service prefers such backends.
     """
 
     state: BackendState
@@ -37,6 +38,7 @@ class BackendChoice(msgspec.Struct, frozen=True, kw_only=True):
     back: Passage | None = None
     arrival: Arrival | None = None
     is_sender: bool = False
+    is_preferred: bool = False
     excluded: str = ""
     reason: str = ""
 
@@ -149,12 +151,14 @@ class ServiceCheck:
         else:
             path = self._check.onward(sender, hop, network, onward.target)
             ports = [] if state.port is None else [state.port]
-        if service.is_local and not self._is_on_host(sender.host, state.backend, ports):
+        is_here = self._is_on_host(sender.host, state.backend, ports)
+        is_preferred = is_here and service.prefers_local
+        if service.is_local and not is_here:
             return BackendChoice(
                 state=state, excluded="is not on the sender's host, and the service is local"
             )
         if any(port.id == sender.id for port in ports):
-            return BackendChoice(state=state, attempt=onward, is_sender=True)
+            return BackendChoice(state=state, attempt=onward, is_sender=True, is_preferred=is_preferred)
         there = self._check.request(sender, onward, routing=(hop, path))
         reached = [
             arrival.port
@@ -168,7 +172,9 @@ class ServiceCheck:
         back = self._check.answer(reached[0], onward) if reached and not reason else None
         if back is not None and not back.passes:
             reason = f"its answer does not come back: {back.failure}"
-        return BackendChoice(state=state, attempt=onward, there=there, back=back, reason=reason)
+        return BackendChoice(
+            state=state, attempt=onward, there=there, back=back, reason=reason, is_preferred=is_preferred
+        )
 
     def _is_on_host(self, host: str | None, backend: Backend, ports: list[Port]) -> bool:
         """Whether a backend, whose packets go to `ports`, is on a host, or is that host itself."""
@@ -228,6 +234,14 @@ def _judge_backends(
             choices.append(BackendChoice(state=member, excluded=f"does not serve port {port.number}"))
         else:
             choices.append(check(member, msgspec.structs.replace(attempt, target=target, number=number)))
+    if any(choice.is_preferred for choice in choices):
+        excluded = "is not on the sender's host, and the service prefers local backends"
+        choices = [
+            each
+            if each.is_preferred or each.attempt is None
+            else BackendChoice(state=each.state, excluded=excluded)
+            for each in choices
+        ]
     return Served(
         state=state, port=port, choices=tuple(choices), reason=_explain_failure(service, choices, attempt)
     )

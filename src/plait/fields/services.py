@@ -95,6 +95,15 @@ class ServiceFields:
         Flag("--local/--no-local", "Give clients inside only the backends of their own host."),
         stored="is_local",
     )
+    prefer_local: bool = option(
+        False,
+        "Whether clients inside get other hosts' backends only while their own host has none.",
+        Flag(
+            "--prefer-local/--no-prefer-local",
+            "Give clients inside the backends of their own host, and others while none of these is up.",
+        ),
+        stored="prefers_local",
+    )
     health: str = option(
         NO_CHECK,
         "Health check: tcp, http, http:PATH, udp or none.",
@@ -201,6 +210,7 @@ class ServiceRow(TypedDict):
     ports: list[str]
     affinity: str
     local: bool
+    prefer_local: bool
     health: HealthRow | None
     aliases: list[str]
 

@@ -173,6 +173,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
     check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
     deleted with its last backend. `is_local`: clients inside get only the backends of their own host.
+    `prefers_local`: they get others only if none of these takes the connection; an older agent ignores it.
     `sticky_ports`: those with client affinity, whatever `affinity` is.
     """
 
@@ -193,6 +194,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     is_local: bool = False
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
     orchestration: Orchestration | None = None
+    prefers_local: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")

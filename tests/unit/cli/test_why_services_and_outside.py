@@ -547,6 +547,18 @@ def test_a_local_service_has_only_the_backends_of_the_senders_host(world) -> Non
     assert [name for name, each in backends(answer).items() if each["chosen"]] == [VTEPS["h1"]]
 
 
+def test_a_service_that_prefers_local_backends_has_others_only_without_them(world) -> None:
+    def chosen() -> list[str]:
+        answer, _ = passes(world, "a", "shop", "--port", "80")
+        return [name for name, each in backends(answer).items() if each["chosen"]]
+
+    world.ok("service", "set", "shop", "--prefer-local")
+    assert "b" in chosen()
+    by_address(world, *VTEPS.values(), "b")
+    assert chosen() == [VTEPS["h1"]]
+    assert "prefer-local: true" in world.ok("export").out
+
+
 def test_a_published_service_whose_backends_have_no_return_route_is_not_reached(world) -> None:
     world.ok("backend", "drain", "shop", "d")
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")

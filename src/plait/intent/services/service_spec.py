@@ -24,7 +24,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     Without `addresses` and `subnets` it gets one address of each IP version that the network has subnets of.
     `is_declared`: its ports and its health check follow the labels of its containers. `is_local`: clients
-    inside get only the backends of their own host.
+    inside get only the backends of their own host. `prefers_local`: see `Service`.
     """
 
     name: str
@@ -40,6 +40,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     is_local: bool = False
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
     orchestration: Orchestration | None = None
+    prefers_local: bool = False
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):

@@ -85,6 +85,7 @@ class Services(NamedObjects[Service]):
         health: HealthCheckChange | UnsetType | None = UNSET,
         aliases: tuple[str, ...] | UnsetType = UNSET,
         is_local: bool | UnsetType = UNSET,
+        prefers_local: bool | UnsetType = UNSET,
         sticky_ports: tuple[tuple[Protocol, int], ...] | UnsetType = UNSET,
         orchestration: Orchestration | UnsetType | None = UNSET,
     ) -> Service:
@@ -95,7 +96,7 @@ class Services(NamedObjects[Service]):
         aliases = aliases if aliases is UNSET else tuple(map(spelling.domain, aliases))
         changes = given(
             {"name": name, "ports": ports, "affinity": affinity, "aliases": aliases, "is_local": is_local}
-            | {"sticky_ports": sticky_ports, "orchestration": orchestration}
+            | {"sticky_ports": sticky_ports, "orchestration": orchestration, "prefers_local": prefers_local}
         )
 
         async def make(failed: Failed) -> Plan[Service]:
@@ -191,6 +192,7 @@ class _Making:
             declared=Declaration(ports=spec.ports, health=spec.health) if spec.is_declared else None,
             is_auxiliary=spec.is_auxiliary,
             is_local=spec.is_local,
+            prefers_local=spec.prefers_local,
             sticky_ports=spec.sticky_ports,
             orchestration=spec.orchestration,
         )

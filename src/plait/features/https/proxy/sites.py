@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.apps.balance import is_living
+from plait.apps.balance import is_here, is_living
 from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
@@ -111,6 +111,9 @@ class SitePlan:
             if options.picks_backend and any(backend.network != service.network for backend in backends):
                 self.unpicked.add(route.name)
             elif options.picks_backend:
+                if service.prefers_local and not options.sticky:  # A cookie holds at every proxy.
+                    here = [each for each in taking if is_here(self._lens, service, each)]
+                    taking = [each for each in here if each.target(port)] or taking
                 # A draining backend keeps its translation, and so its connections.
                 for backend in backends:
                     aliases, own_port = self._aliases_of(backend.key, service.network), backend.target(port)
