@@ -58,6 +58,8 @@ class Flag(NamedTuple):
     """Whether the value is a time, which a request may give as a number of seconds."""
     is_unread: bool = False
     """Whether the operation gets the text, because its meaning depends on other fields."""
+    takes_commas: bool = False
+    """Whether one value of a repeatable option may be several, as in A,B."""
 
 
 class Field(NamedTuple):

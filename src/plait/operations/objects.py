@@ -120,6 +120,8 @@ class _FieldOption:
         elif issubclass(field.type, StrEnum):
             settings[field.setting] = field.type(value)
         else:
+            if flag.takes_commas:
+                value = tuple(word for text in value for word in text.replace(",", " ").split() or [text])
             is_emptied = field.is_list and flag.clear == BY_EMPTY_VALUE
             settings[field.setting] = field.read(tuple(filter(None, value)) if is_emptied else value)
 

@@ -152,9 +152,18 @@ class Application(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         body = json.dumps(
-            {"server": self.server.server_name, "path": self.path, "headers": self.headers.items()}
+            {
+                "server": self.server.server_name,
+                "port": self.client_address[1],
+                "path": self.path,
+                "headers": self.headers.items(),
+            }
         ).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.do_GET()
 
     def log_message(self, format: str, *args: object) -> None:
         """Log nothing."""

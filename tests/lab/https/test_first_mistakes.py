@@ -8,6 +8,8 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free, serving
 from tests.lab.https.stage import Stage
 
+from plait.features.https.proxy.caddy import failures
+from plait.features.https.settings import ProxySettings
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -41,6 +43,15 @@ def test_status_names_a_mistake_in_the_labels(lab, stage: Stage, labels: str, co
         plait(lab.host("h1"), "group", "create", "shut", "--isolated")
     stage.run(network, "app", *labels.format(name).split())
     assert remedy in remedy_in_status(stage, code)
+    if code == "certificate-failed":
+        for proxy in stage.proxies.values():
+            log = proxy.folder / "orders.log"
+            wait_until(
+                lambda log=log: log.exists() and f"[unknown.{name}] Obtain" in log.read_text(),
+                "the order has ended",
+            )
+            reason = failures(ProxySettings(run_dir=str(proxy.folder)))[f"unknown.{name}"]
+            assert "could not resolve" in reason.lower(), log.read_text()
 
 
 def test_the_set_up_names_a_taken_port_80_and_its_remedy_works(stage: Stage) -> None:

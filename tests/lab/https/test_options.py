@@ -61,9 +61,11 @@ def wait_for_status(stage: Stage, name: str, status: int, path: str = "/") -> No
     wait_until(answers, f"{name}{path} answers {status}", timeout_s=40, every_s=0.2)
 
 
-def self_signed(folder: Path, name: str) -> tuple[Path, Path]:
+def self_signed(
+    folder: Path, name: str, kind: str = "ec -pkeyopt ec_paramgen_curve:P-256"
+) -> tuple[Path, Path]:
     chain, key = folder / "chain.pem", folder / "key.pem"
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90"
+    request = f"openssl req -x509 -newkey {kind} -nodes -days 90"
     names = "-subj", f"/CN={folder.name}", "-addext", f"subjectAltName=DNS:{name}"
     run((*request.split(), *names, "-keyout", str(key), "-out", str(chain)))
     return chain, key
@@ -279,6 +281,31 @@ def test_an_own_wildcard_certificate_is_served_and_read_again(lab, stage: Stage,
         stage.ca.records[name] = stage.h1
 
 
+def test_a_certificate_that_caddy_refuses_holds_up_no_change(stage: Stage, tmp_path: Path) -> None:
+    """Go reads neither a byte order mark nor a certificate for RSA-PSS."""
+    name, other, web = stage.name(), stage.name(), stage.network()
+    chain, key = self_signed(tmp_path, name)
+    stage.ca.trust.load_verify_locations(chain)
+    for file in (chain, key):
+        file.write_text(file.read_text(), encoding="utf-8-sig")
+    with ExitStack() as stack:
+        stage.proxies["h1"].set_up(f"--certificate={chain}, {key}")
+        stack.callback(stage.proxies["h1"].set_up, "--certificate=")
+        stage.run(web, "app", f"plait.http={name}")
+        stage.browser.soon(name, stage.h1)
+        self_signed(tmp_path, name, "rsa-pss")
+        stage.wait_for_problem(f"host h1: Caddy refuses certificate {chain}")
+        assert f"warning: Caddy refuses certificate {chain}" in stage.proxies["h1"].set_up()
+        stage.run(web, "closed", f"plait.http={name}", "plait.http.allow=192.0.2.1")
+        wait_for_status(stage, name, 403)
+        stage.run(web, "other", f"plait.http={other}")
+        stage.browser.soon(other, stage.h1)
+        with stage.browser.connect(name, stage.h1) as secure:
+            assert tmp_path.name in str(secure.getpeercert()["issuer"])
+        self_signed(tmp_path, name)
+        wait_until(lambda: "Caddy refuses" not in stage.problems(), "the next renewal is taken")
+
+
 def test_own_directives_apply_to_one_site_and_bad_ones_harm_no_other(
     lab, stage: Stage, tmp_path: Path
 ) -> None:
@@ -287,7 +314,7 @@ def test_own_directives_apply_to_one_site_and_bad_ones_harm_no_other(
     file, (root, _) = tmp_path / "site.caddy", self_signed(tmp_path, "localhost")
 
     def configure(site: str, text: str, status: int = 0) -> str:
-        file.write_text(text)
+        file.write_text(text, encoding="latin-1")
         return plait(h1, "proxy", "configure", site, f"--file={file}", status=status)
 
     def statuses(site: str) -> list[int]:
@@ -296,7 +323,7 @@ def test_own_directives_apply_to_one_site_and_bad_ones_harm_no_other(
     for site in (name, other):
         stage.browser.soon(site, stage.h1)
     good = "redir /old /new 301\nhandle_path /own/* {\n reverse_proxy {vars.upstream}\n}\nerror /e 418\n"
-    configure(name, good + "handle_errors {\n respond /never sorry\n}\n")
+    configure(name, good + "# für später\nhandle_errors {\n respond /never sorry\n}\n")
     assert (statuses(name), statuses(other)) == ([200, 301, 200, 418], [200, 404, 404, 404])
     assert stage.browser.request(name, lab.settings.public_v6(1), "/old").status == 403
     assert f"{file}:2" in configure(name, "encode gzip\nrespnod hello\n", 1)

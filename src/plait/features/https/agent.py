@@ -109,6 +109,7 @@ class ProxyCalls(Part):
             "state": self._driver.engine.components.states.get(COMPONENT, "ok"),
             "proxies": 0 if self._proxy is None else self._proxy.count,
             "refused": {} if self._proxy is None else self._proxy.refusals,
+            "remarks": [] if self._proxy is None else self._proxy.remarks,
         }
 
     async def _set_up(self, request: dict[str, Any]) -> None:

@@ -18,7 +18,7 @@ _TIMEOUT_S = 60
 def translate(text: str, name: str) -> CustomSite:
     """Return the routes for the inside of a site block. `name` names its file. Raises Invalid, OSError."""
     with TemporaryDirectory() as folder:
-        (directives := Path(folder, "directives")).write_text(text)
+        (directives := Path(folder, "directives")).write_text(text, encoding="utf-8")
         Path(folder, "Caddyfile").write_text(f':443 {{\n\timport "{directives}"\n}}\n')
 
         def run(verb: str) -> str:

@@ -142,20 +142,28 @@ def setup(
             _wait_until_serving(session)
         else:
             say(f"run Caddy by: {shlex.join(unit.command(directory, shown['namespace']))}")
+        for remark in _ask(session, "proxy").get("remarks", ()) if settings.certificates else ():
+            say(f"warning: {remark}")
     session.send(named({"name": shown["host"]}))
 
 
 def _certificate_files(text: str) -> tuple[str, str]:
     """Links are not resolved, because certbot renews a certificate by changing them."""
     chain, _, key = text.partition(",")
-    return os.path.abspath(chain), os.path.abspath(key or chain)
+    return _absolute(chain), _absolute(key if key.strip() else chain)
+
+
+def _absolute(file: str) -> str:
+    """No shell expands ~ behind a comma."""
+    return os.path.abspath(file if os.path.exists(file) else os.path.expanduser(file.strip()))
 
 
 def _proxy_prefix(text: str) -> str:
+    remedy = "write it like 192.0.2.7 or 192.0.2.0/24"
     with suppress(Invalid):
         if "/" in (prefix := syntax.client(text)):
             return prefix
-    raise click.UsageError(f"--trusted-proxy {text!r} can't be read: write it like 192.0.2.7 or 192.0.2.0/24")
+    raise click.UsageError(f"--trusted-proxy {text!r} can't be read: {syntax.meant_prefix(text) or remedy}")
 
 
 def _warnings(settings: ProxySettings, proxies: int) -> Iterator[str]:
@@ -204,7 +212,7 @@ def configure(session: Session, name: str, file: Path | None, is_removed: bool) 
         raise click.ClickException(_OLDER_AGENT)
     if file is not None:
         with refusals():
-            custom[name] = msgspec.to_builtins(translate(read_text(file), str(file)))
+            custom[name] = msgspec.to_builtins(translate(_directives(file), str(file)))
     elif name not in custom:
         raise click.ClickException(f"{name} has no own configuration on this host: --file adds one")
     elif is_removed:
@@ -240,6 +248,16 @@ def _ask(session: Session, what: str, **request: Any) -> Any:
     return session.wait(session.ask(what, **request))
 
 
+def _directives(file: Path) -> str:
+    """Caddy, too, reads a byte that is not UTF-8 as U+FFFD. Raises OSError."""
+    try:
+        return read_text(file)
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        say(f"warning: line {line} of {file} is not UTF-8: unless it is a comment, save the file as UTF-8")
+        return error.object.decode(error.encoding, errors="replace")
+
+
 def _certificate(file: Path) -> bytes:
     """Return the certificates in a PEM file, without any key that it may have. Raises ClickException."""
     from cryptography import x509
@@ -247,7 +265,11 @@ def _certificate(file: Path) -> bytes:
 
     try:
         with refusals():
-            found = x509.load_pem_x509_certificates(read_text(file).encode())
+            try:
+                content = read_text(file).encode()
+            except UnicodeDecodeError as error:  # Comments may have any encoding.
+                content = error.object
+            found = x509.load_pem_x509_certificates(content)
     except ValueError:
         raise click.ClickException(f"--ca-file {file} has no certificate in PEM: give the CA's") from None
     return b"".join(each.public_bytes(Encoding.PEM) for each in found)

@@ -47,6 +47,17 @@ OWN_UNUSABLE = FaultKind(
     "certificate {file} can't be used ({reason})",
     "give a chain and its key in PEM, in a folder like /etc/ssl that the agent can read",
 )
+OWN_REFUSED = FaultKind(
+    "certificate-refused",
+    "Caddy refuses certificate {file} ({reason})",
+    "replace it with one for an ordinary RSA or ECDSA key",
+)
+OWN_ALONE = FaultKind(
+    "certificate-without-chain",
+    "certificate {file} lacks that of its issuer, so clients may be unable to verify it",
+    "give the whole chain, like fullchain.pem, or append the CA's certificate",
+    is_warning=True,
+)
 BACKEND_SILENT = FaultKind(
     "site-backend-silent",
     "{site} answers 502, because its backends accept no connection at port {port}",

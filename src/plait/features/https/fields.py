@@ -41,7 +41,7 @@ class HttpRouteFields:
         (),
         "Its only clients: addresses, prefixes or devices [all].",
         Notation(syntax.client, str),
-        Flag("--allow CLIENTS", "An address, a prefix, 'devices' or 'all'; repeatable."),
+        Flag("--allow CLIENTS", "An address, a prefix, 'devices' or 'all'; repeatable.", takes_commas=True),
         stored="own_options.allow",
     )
     users: tuple[str, ...] = option(
@@ -52,6 +52,7 @@ class HttpRouteFields:
             "--user NAME:HASH",
             "Require this login, with a hash of 'caddy hash-password'; repeatable.",
             clear=("--no-users", "Require no login."),
+            takes_commas=True,
         ),
         stored="own_options.users",
     )
@@ -63,6 +64,7 @@ class HttpRouteFields:
             "--redirect NAME",
             "Another host name that redirects to this one; repeatable.",
             clear=("--no-redirects", "Remove all redirects."),
+            takes_commas=True,
         ),
         stored="own_options.redirects",
     )

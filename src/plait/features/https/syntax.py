@@ -4,6 +4,7 @@ Their results enter Caddy's configuration, so none may have a placeholder in bra
 """
 
 import re
+from ipaddress import ip_interface
 
 from plait.model import checks
 from plait.model.checks import Invalid
@@ -18,7 +19,8 @@ _HOST_NAME = re.compile(rf"({_LABEL}\.)+(?=[a-z]){_LABEL}")
 """RFC 1123, section 2.1: the last label begins with a letter, so no address is a host name."""
 _PATH = re.compile(r"(/(?!\.+(/|$))[a-z0-9._~@+-]+)+")
 _MAX_PATH = 100
-_USER = re.compile(r"[A-Za-z0-9._@+-]{1,64}:\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}")
+_USER_NAME = re.compile(r"[A-Za-z0-9._@+-]{1,64}")
+_HASH = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}")
 """A cost of 14 is Caddy's own, and takes a second. A higher one would let one site exhaust the proxy."""
 
 ALL, DEVICES = "all", "devices"
@@ -71,16 +73,29 @@ def client(text: str) -> str:
             return str(checks.prefix(text if "/" in text else f"{text}/{128 if ':' in text else 32}"))
     except Invalid:
         pass
-    raise Invalid(
-        f"clients {text[:80]!r} can't be read", f"write 192.0.2.7, 192.0.2.0/24, {DEVICES} or {ALL}"
-    )
+    remedy = meant_prefix(text) or f"write 192.0.2.7, 192.0.2.0/24, {DEVICES} or {ALL}"
+    raise Invalid(f"clients {text[:80]!r} can't be read", remedy)
+
+
+def meant_prefix(text: str) -> str:
+    """Return the remedy for a prefix with host bits; "" for any other text."""
+    try:
+        meant = ip_interface(text)
+    except ValueError:
+        return ""
+    return "" if "%" in text else f"did you mean {meant.network}, or only {meant.ip}?"
 
 
 def user(text: str) -> str:
     """Return NAME:HASH. The error does not quote the text, which may be a password."""
-    if not _USER.fullmatch(text := text.strip()):
+    name, _, hashed = text.strip().partition(":")
+    if not _HASH.fullmatch(hashed):
+        if _HASH.fullmatch(hashed.replace("$$", "$")):
+            raise Invalid("a user's hash has $$ for $", "double it only in a Compose file")
         raise Invalid(
             "a user is not NAME:HASH with a bcrypt hash of cost 4 to 14",
-            "'caddy hash-password' prints one, and a Compose file needs $$ for each $",
+            "'caddy hash-password' prints one; a shell needs single quotes, and a Compose file $$ for each $",
         )
-    return text
+    if not _USER_NAME.fullmatch(name):
+        raise Invalid(f"user name {name[:80]!r} can't be used", "write 1 to 64 of A-Z, a-z, 0-9 and ._@+-")
+    return f"{name}:{hashed}"

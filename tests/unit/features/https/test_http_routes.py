@@ -215,3 +215,21 @@ def test_a_rate_limit_has_its_own_remedy(tmp_path) -> None:
     settings.failure_log.write_text(json.dumps({"identifier": NAME, "error": error}))
     fault = proxy._certificate_fault(NAME, None, caddy.failures(settings)[NAME], ())
     assert fault.kind.code == "certificate-rate-limited"
+
+
+def test_options_take_lists_and_each_mistake_has_its_own_remedy(plait, refused) -> None:
+    plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24")
+    plait.ok("service", "create", "shop", "--network", "web", "--port", "80")
+    plait.ok(
+        "http", "create", NAME, "--service=shop", "--allow=192.0.2.7, devices", "--redirect=a.test,b.test"
+    )
+    shown = plait.ok("http", "show", NAME, "-o", "json").json
+    assert (shown["allow"], shown["redirects"]) == (["192.0.2.7/32", "devices"], ["a.test", "b.test"])
+    for option, says in (
+        ("--allow=,", "can't be read"),
+        ("--allow=", "can't be read"),
+        ("--allow=192.0.2.7/24", "did you mean 192.0.2.0/24, or only 192.0.2.7?"),
+        (f"--user={USER.replace('ana', 'josé')}", "user name 'josé'"),
+        (f"--user={USER.replace('$', '$$')}", "only in a Compose file"),
+    ):
+        refused("http", "set", NAME, option, says=says)

@@ -4,11 +4,11 @@ import asyncio
 import os
 import socket
 import ssl
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from cryptography import x509
@@ -19,7 +19,9 @@ from plait.features.https.proxy.caddy_config import (
     FINDS_CLIENTS,
     STREAMS_OUTLIVE_RELOAD,
     Configuration,
+    OwnCertificate,
 )
+from plait.features.https.proxy.certificates import UnusableCertificate, parse
 from plait.features.https.settings import ProxySettings
 from plait.frontends.http import HttpError, listen, whole
 
@@ -55,51 +57,89 @@ class _AcmeProblem(msgspec.Struct):
 
 
 class _Failure(msgspec.Struct):
-    """A line of Caddy's log: a challenge has failed with a `problem`, and then the order with an `error`."""
+    """A line of Caddy's log: a challenge has failed with a `problem`, and then the order with an `error`.
+
+    Debian's Caddy 2.6 logs a challenge with `problem_type` and `error`, and once more as its authorization.
+    """
 
     identifier: str
+    msg: str = ""
     error: str = ""
     problem: _AcmeProblem | None = None
+    problem_type: str = ""
+
+
+_Input = str | OwnCertificate
+"""What an admin adds to the configuration: the directives of a host name, or a certificate."""
 
 
 class Loader:
-    """Gives Caddy its configuration. `refused`: by host name, why Caddy refuses a site's own directives."""
+    """Gives Caddy its configuration, without the inputs that it refuses.
+
+    `refused`: Caddy's reason for each. `certificates`: the own ones that Caddy has.
+    """
 
     def __init__(self) -> None:
-        self.refused: dict[str, str] = {}
+        self.refused: dict[_Input, str] = {}
+        self.certificates: list[OwnCertificate] = []
         self._fields: list[str] = []
 
     async def load(self, wanted: Configuration) -> bool:
         """Return False if Caddy has the configuration already. Raises OSError, HttpError."""
         settings, actual = wanted.settings, None
-
-        def desired(*closed: str) -> caddy_config.Json:
-            return replace(wanted, fields=self._fields, closed={*self.refused, *closed}).json()
-
-        async def post(*closed: str) -> None:
-            await _call(settings, "POST", "/load", msgspec.json.encode(desired(*closed)))
-
         with suppress(msgspec.DecodeError):
             actual = msgspec.json.decode(await _call(settings, "GET", "/config/"))
-        if actual == desired():
-            return False
-        self._fields = [field for field, text in _USES.items() if await _parses(settings, text)]
-        if actual == desired():
-            return False
-        try:
-            await post()
-        except HttpError:
-            # Validated directives may still fail in Caddy's sandbox, or after its upgrade.
-            if not (suspects := sorted(settings.custom.keys() - self.refused.keys())):
-                raise
-            await post(*suspects)
-            while suspects:
-                name = suspects.pop()
-                try:
-                    await post(*suspects)
-                except HttpError as error:
-                    self.refused[name] = printable(str(error))
-        return True
+        held = list(_held_certificates(settings, actual))
+        inputs: list[_Input] = [*wanted.certificates, *sorted(settings.custom)]
+        self.refused = {each: reason for each, reason in self.refused.items() if each in inputs}
+
+        def desired(withheld: Collection[_Input] = ()) -> Configuration:
+            left_out = {*self.refused, *withheld}
+            by_file = {own.file: own for own in (*held, *wanted.certificates) if own not in left_out}
+            certificates = [by_file[file] for file in sorted(by_file)]
+            closed = [name for name in settings.custom if name in left_out]
+            return replace(wanted, fields=self._fields, closed=closed, certificates=certificates)
+
+        async def post(withheld: Collection[_Input]) -> None:
+            await _call(settings, "POST", "/load", msgspec.json.encode(desired(withheld).json()))
+
+        if is_stale := actual != desired().json():
+            self._fields = [field for field, text in _USES.items() if await _parses(settings, text)]
+            if is_stale := actual != desired().json():
+                await self._isolate(post, [each for each in inputs if each not in (*self.refused, *held)])
+        self.certificates = list(desired().certificates)
+        return is_stale
+
+    async def _isolate(
+        self, post: Callable[[Collection[_Input]], Awaitable[None]], suspects: list[_Input]
+    ) -> None:
+        """Post without ever more suspects until Caddy accepts, and then add these one by one.
+
+        Certificates come first, because a site answers 503 without its directives. Validated directives may
+        still fail in Caddy's sandbox, or after its upgrade.
+        """
+        for count in sorted({0, sum(isinstance(each, OwnCertificate) for each in suspects), len(suspects)}):
+            try:
+                await post(withheld := suspects[:count])
+                break
+            except HttpError:
+                if count == len(suspects):
+                    raise
+        while withheld:
+            suspect = withheld.pop()
+            try:
+                await post(withheld)
+            except HttpError as error:
+                self.refused[suspect] = printable(str(error))
+
+
+def _held_certificates(settings: ProxySettings, actual: Any) -> Iterator[OwnCertificate]:
+    """Yield Caddy's certificate for each file. It stays while the file is unusable, as during a renewal."""
+    files = {caddy_config.tag_of(file): file for file, _ in settings.certificates}
+    with suppress(LookupError, TypeError, AttributeError, UnusableCertificate):
+        for entry in actual["apps"]["tls"]["certificates"]["load_pem"]:
+            if file := files.get(entry["tags"][0]):
+                yield parse(file, entry["certificate"].encode(), entry["key"].encode())
 
 
 async def _parses(settings: ProxySettings, text: str) -> bool:
@@ -159,9 +199,10 @@ def failures(settings: ProxySettings) -> dict[str, str]:
     for line in lines:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             failure = msgspec.json.decode(line, type=_Failure)
-            if failure.problem is not None:
-                of_challenges[failure.identifier] = found[failure.identifier] = failure.problem.detail
-            elif failure.error:
+            if failure.problem is not None or failure.problem_type:
+                detail = failure.error if failure.problem is None else failure.problem.detail
+                of_challenges[failure.identifier] = found[failure.identifier] = detail
+            elif failure.error and failure.msg != "validating authorization":
                 # After a failed challenge, the order's own error only says that no other one is left.
                 detail = of_challenges.pop(failure.identifier, "")
                 found[failure.identifier] = (

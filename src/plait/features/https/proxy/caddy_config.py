@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 
 from plait.features.https.model import HTTP_PORT, HTTPS_PORT, PLAIN, BackendProtocol, RouteOptions
 from plait.features.https.proxy.addresses import PROXIES
-from plait.features.https.proxy.certificates import OwnCertificate
 from plait.features.https.settings import ProxySettings
 from plait.features.https.syntax import DEVICES, split_name
 
@@ -39,6 +38,37 @@ _FORGEABLE = [
     *(f"X{a}Forwarded{b}{word}" for a, b in ("_-", "-_", "__") for word in ("For", "Host", "Proto")),
     *(f"X{a}Real{b}Ip" for a, b in product("-_", repeat=2) if "_" in a + b),
 ]
+_REPEATABLE = {"method": ["GET", "HEAD"], "header": {"Content-Length": None}}
+"""The requests that are sent again if a backend closes a reused connection (Go's `Request.isReplayable`)."""
+_POOL = "{plait_pool}"
+_CHOOSE_POOL = {
+    "handler": "map",
+    "source": "{time.now.unix}",
+    "destinations": [_POOL],
+    "mappings": [{"input_regexp": "(.)$", "outputs": ["${1}"]}],
+}
+"""The last digit of the second. The pools must be few, because Go may keep a request of each for ever."""
+_KEEP_ALIVE = {"idle_timeout": "500ms", "max_idle_conns_per_host": 1024}
+"""A pool is empty long before its next turn, and before a backend's own timeout."""
+
+
+class OwnCertificate(NamedTuple):
+    """`chain` and `key` are in PEM. `lacks_issuer`: the chain is one certificate that another signed."""
+
+    file: str
+    names: frozenset[str]
+    chain: str
+    key: str
+    lacks_issuer: bool = False
+
+    def covers(self, host: str) -> bool:
+        """A wildcard stands for one label. Source: RFC 6125, section 6.4.3."""
+        return not self.names.isdisjoint((host, f"*.{host.partition('.')[2]}"))
+
+
+def tag_of(file: str) -> str:
+    """Return the name of a certificate's file in the configuration. A path might have a placeholder."""
+    return hashlib.sha256(file.encode()).hexdigest()[:16]
 
 
 class Target(NamedTuple):
@@ -49,6 +79,11 @@ class Target(NamedTuple):
 
     def __str__(self) -> str:
         return f"[{self.alias}]:{self.port}" if ":" in self.alias else f"{self.alias}:{self.port}"
+
+    @property
+    def pooled(self) -> str:
+        """The address with the current pool as its zone. Go pools by this text; the kernel ignores zones."""
+        return f"[{'' if ':' in self.alias else '::ffff:'}{self.alias}%pool{_POOL}]:{self.port}"
 
 
 class Route(NamedTuple):
@@ -132,7 +167,10 @@ class Configuration:
         }
         certificates = {
             "automate": [name for name in names if not any(own.covers(name) for own in self.certificates)],
-            "load_pem": [{"certificate": own.chain, "key": own.key} for own in self.certificates],
+            "load_pem": [
+                {"certificate": own.chain, "key": own.key, "tags": [tag_of(own.file)]}
+                for own in self.certificates
+            ],
         }
         tls = {"certificates": certificates, "automation": {"policies": [{"issuers": [_ca(self.settings)]}]}}
         return idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
@@ -176,28 +214,44 @@ class Configuration:
         if host in self.closed:
             return _answer(503)
         strip = [{"handler": "rewrite", "strip_path_prefix": path}] if path and route.options.strip else []
-        forward = {"handle": [*strip, self._forward(name, route)]}
+        forward = [*({"handle": [handler]} for handler in strip), *self._forwards(name, route)]
         if (custom := self.settings.custom.get(host)) is None:
-            return _subroute(forward)
+            return _subroute(*forward)
         upstream = {"handle": [{"handler": "vars", "upstream": str(route.target)}]}
         errors = {"errors": {"routes": [*custom.error_routes, _FAIL]}} if custom.error_routes else {}
-        return _subroute(upstream, *custom.routes, forward) | errors
+        return _subroute(upstream, *custom.routes, *forward) | errors
 
-    def _forward(self, name: str, route: Route) -> Json:
+    def _forwards(self, name: str, route: Route) -> Iterator[Json]:
+        """Yield the routes to the backends; see docs/design/access.md, "Connections to backends"."""
+        dials = [str(target) for target in route.backends or (route.target,)]
+        transport: Json = {"protocol": "http", "dial_timeout": "2500ms"}
+        if route.options.backend is BackendProtocol.GRPC:
+            yield {"handle": [self._forward(name, route, dials, transport | {"versions": ["h2c", "2"]})]}
+            return
+        if route.options.backend is BackendProtocol.HTTPS:
+            # The switch already decides who has the backend's address.
+            transport["tls"] = {"insecure_skip_verify": True, "server_name": split_name(name)[0]}
+        # One open stream would keep a connection of HTTP/2 in its pool.
+        reusing = transport | {"keep_alive": _KEEP_ALIVE, "versions": ["1.1"]}
+        choose, pooled = ([], dials) if route.backends else ([_CHOOSE_POOL], [route.target.pooled])
+        yield {"match": [_REPEATABLE], "handle": [*choose, self._forward(name, route, pooled, reusing)]}
+        yield {"handle": [self._forward(name, route, dials, transport | {"keep_alive": {"enabled": False}})]}
+
+    def _forward(self, name: str, route: Route, dials: Sequence[str], transport: Json) -> Json:
         """While two releases have different ports, half the backends may refuse, and a try takes a second."""
         client = "{http.vars.client_ip}" if self._finds_clients else "{http.request.remote.host}"
         headers = {"X-Real-Ip": [client], "Host": ["{http.request.hostport}"]}
         handler: Json = {
             "handler": "reverse_proxy",
-            "upstreams": [{"dial": str(target)} for target in route.backends or (route.target,)],
-            "transport": _transport(route.options.backend, split_name(name)[0]),
+            "upstreams": [{"dial": dial} for dial in dials],
+            "transport": transport,
             "load_balancing": {"try_duration": "10s"},
             "headers": {"request": {"set": headers, "delete": _FORGEABLE}},
             "trusted_proxies": list(self.settings.trusted_proxies),
         }
         if len(route.backends) > 1:
             handler["health_checks"] = {"passive": {"fail_duration": "5s", "max_fails": 2}}
-        if route.options.sticky:
+        if route.options.sticky and route.backends:
             cookie = f"plait-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
             handler["load_balancing"]["selection_policy"] = {"policy": "cookie", "name": cookie}
         if STREAMS_OUTLIVE_RELOAD in self.fields:
@@ -239,19 +293,6 @@ def _redirect(host: str) -> Json:
 
 def _answer(status: int) -> Json:
     return {"handler": "static_response", "status_code": status}
-
-
-def _transport(protocol: BackendProtocol, host: str) -> Json:
-    """The switch balances connections, so one that is kept alive would send requests to a drained backend.
-
-    A backend's certificate is not verified, because the switch already decides who has its address.
-    """
-    transport: Json = {"protocol": "http", "dial_timeout": "2500ms"}
-    if protocol is BackendProtocol.GRPC:
-        return transport | {"versions": ["h2c", "2"]}
-    if protocol is BackendProtocol.HTTPS:
-        transport["tls"] = {"insecure_skip_verify": True, "server_name": host}
-    return transport | {"keep_alive": {"enabled": False}}
 
 
 def _ask_all_proxies() -> list[Json]:

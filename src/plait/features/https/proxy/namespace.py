@@ -35,6 +35,7 @@ _SETTINGS = {
     # At a reload Caddy closes its listening sockets, which would reset the connections in their queues.
     "ipv4/tcp_migrate_req": "1",
     "netfilter/nf_conntrack_tcp_be_liberal": "1",
+    "netfilter/nf_conntrack_tcp_timeout_time_wait": "10",
 }
 
 

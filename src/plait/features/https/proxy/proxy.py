@@ -9,7 +9,7 @@ Rule 3: a network that refuses the proxy's port hinders no other.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime
 from functools import partial
@@ -24,8 +24,8 @@ from plait.features.https import faults
 from plait.features.https.model import HttpRoute, ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
-from plait.features.https.proxy.caddy_config import Configuration, host_names
-from plait.features.https.proxy.certificates import CertificateFiles, OwnCertificate
+from plait.features.https.proxy.caddy_config import Configuration, OwnCertificate, host_names
+from plait.features.https.proxy.certificates import read_certificates
 from plait.features.https.proxy.checks import BackendChecks, ReportWriter
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Wiring
 from plait.features.https.proxy.ports import ProxyPorts, interface_in
@@ -74,7 +74,7 @@ class Proxy:
         self._watched: set[Key] = set()
         """The keys of the view that have the services, and the other proxies."""
         self._plan: SitePlan | None = None
-        self._loader, self._files = caddy.Loader(), CertificateFiles()
+        self._loader = caddy.Loader()
         self._reloads = Reloads()
         self._certificates: dict[str, Validity | None] = {}
         self._checked_at = 0.0
@@ -96,6 +96,11 @@ class Proxy:
         """By host name, the fault of own directives that Caddy refuses."""
         return {name: fault.text for name, fault in self._refused().items()}
 
+    @property
+    def remarks(self) -> list[str]:
+        """The faults of own certificates that were read."""
+        return [fault.text for fault in self._own_faults()]
+
     async def run(self, settings: ProxySettings | None) -> None:
         """Run until cancelled."""
         self._settings = settings
@@ -114,7 +119,7 @@ class Proxy:
             for pair in settings.certificates
             if self._settings is None or pair not in self._settings.certificates
         ]
-        for fault in (await to_its_end(partial(CertificateFiles().read, new)))[1]:
+        for fault in (await to_its_end(partial(read_certificates, new)))[1]:
             raise Invalid(fault.problem, fault.remedy)
         async with self._wiring_turn:
             await self._wire(settings)
@@ -251,7 +256,7 @@ class Proxy:
         """Return Caddy's problem, or "". The problems of sites are faults of the host."""
         ordering = {name for name in plan.sites if split_name(name)[0] in self._ordering}
         sites = self._reloads.sites(plan.sites, ordering, monotonic())
-        own, unusable = await to_its_end(partial(self._files.read, settings.certificates))
+        own, unusable = await to_its_end(partial(read_certificates, settings.certificates))
         try:
             if await self._loader.load(Configuration(settings, sites, own)):
                 log.info("proxy has its configuration", names=len(sites))
@@ -282,17 +287,26 @@ class Proxy:
             name for name in lacking if name not in reasons and not self._certificates.get(name)
         }
         of_names = {
-            name: _certificate_fault(name, self._certificates.get(name), reasons.get(name), own)
+            name: _certificate_fault(
+                name, self._certificates.get(name), reasons.get(name), self._loader.certificates
+            )
             for name in lacking
         }
-        self._report_sites(plan, of_names | self._refused(), unusable)
+        self._report_sites(plan, of_names | self._refused(), [*unusable, *self._own_faults()])
         return ""
 
     def _refused(self) -> dict[str, Fault]:
         return {
             name: faults.CUSTOM_REFUSED(site=name, reason=reason)
             for name, reason in self._loader.refused.items()
+            if isinstance(name, str)
         }
+
+    def _own_faults(self) -> Iterator[Fault]:
+        for own, reason in self._loader.refused.items():
+            if isinstance(own, OwnCertificate):
+                yield faults.OWN_REFUSED(file=own.file, reason=reason)
+        yield from (faults.OWN_ALONE(file=own.file) for own in self._loader.certificates if own.lacks_issuer)
 
     def _report_sites(self, plan: SitePlan, of_names: Mapping[str, Fault], others: Sequence[Fault]) -> None:
         """Report the faults of host names and of backends, and each route's first."""
