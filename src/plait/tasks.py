@@ -25,10 +25,6 @@ async def closed_after(opened: C) -> AsyncIterator[C]:
         await opened.close()
 
 
-async def at_once() -> None:
-    """Wait for nothing."""
-
-
 async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
     """Return when `event` is set, or after `timeout_s`; None waits without a limit."""
     with suppress(TimeoutError):

@@ -233,8 +233,8 @@ class Driver:
             self.intent.is_group_complete,
             announces_backends=self.own.has_gossip,
         )
-        self.own.writer.on_written = self.reporting.repeat
-        self.reporting.statuses.turn = self.own.has_written.wait
+        self.own.on_stored = self.reporting.repeat
+        self.reporting.statuses.can_wait = self.own.is_unstored
         self.parts.add(
             BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),
             HostFailures(engine, store),

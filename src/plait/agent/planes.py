@@ -62,7 +62,7 @@ class ReachPlanes(Part):
             segments=segments_of(engine) if Plane.EVPN in config.reach else Segments(),
             on_gone=on_gone,
             refusals=engine.faults.refusals,
-            store_turn=driver.own.has_written.wait,
+            is_unstored=driver.own.is_unstored,
             own_ports=lambda: [(port.network, port.id) for port in engine.view.all(Port)],
             gossip=GossipOptions(
                 port=config.gossip_port,

@@ -21,7 +21,6 @@ from plait.reach.several_planes import JoinedReach
 from plait.reach.store_behind import StoreBehind
 from plait.reach.watch import WatchReach
 from plait.store.api import Store
-from plait.tasks import at_once
 
 
 class Plane(StrEnum):
@@ -39,7 +38,7 @@ class PlaneOptions:
     `living`: the live hosts, by leases and the planes opened before. `vtep`: this host's underlay address.
     `on_state` gets a plane's state: "ok", or the problem. `gobgp` and `segments`: see reach/evpn. `on_gone`
     gets the value of `LiveHost.gone` for this host's record. `gossip`: this host's options for gossip.
-    `chosen`: all planes to open. `refusals` returns a plane's decoder. `own_ports`, `store_turn`: see
+    `chosen`: all planes to open. `refusals` returns a plane's decoder. `own_ports`, `is_unstored`: see
     `StoreBehind`.
     """
 
@@ -54,7 +53,7 @@ class PlaneOptions:
     gossip: GossipOptions = field(default_factory=GossipOptions)
     chosen: frozenset[Plane] = frozenset()
     own_ports: Callable[[], Iterable[Place]] = tuple
-    store_turn: Callable[[], Awaitable[object]] = at_once
+    is_unstored: Callable[[str], bool] = lambda port: False
     refusals: Callable[[Plane], Refusals] = lambda plane: Refusals()
 
 
@@ -103,7 +102,7 @@ def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
             stored=planes[Plane.WATCH],
             others=JoinedReach(others, awaited=()),
             own_ports=options.own_ports,
-            turn=options.store_turn,
+            is_unstored=options.is_unstored,
             declare_whole=opened[Plane.GOSSIP].declare_whole,
         )
     public_key = "".join(each.public_key for each in opened.values())

@@ -15,7 +15,6 @@ import structlog
 from plait.model.entities import Endpoint
 from plait.reach.api import Interest, Place, Reach, ReachEvent, ReachUnavailable, require_own, unlike
 from plait.retry import Retry
-from plait.tasks import at_once
 
 log = structlog.get_logger("plait.reach")
 
@@ -23,8 +22,8 @@ log = structlog.get_logger("plait.reach")
 class StoreBehind:
     """The planes of `joined`, of which `stored` is written in the background, and the `others` at once.
 
-    `own_ports` returns the ports of `host`, and is complete when `own_records` is called. `turn`
-    returns when the store is to be written.
+    `own_ports` returns the ports of `host`, and is complete when `own_records` is called. `is_unstored`: the
+    store lacks a port (an id). Its endpoint can wait, because it is announced again once the port is there.
     """
 
     def __init__(
@@ -36,10 +35,10 @@ class StoreBehind:
         others: Reach,
         own_ports: Callable[[], Iterable[Place]],
         declare_whole: Callable[[], None],
-        turn: Callable[[], Awaitable[object]] = at_once,
+        is_unstored: Callable[[str], bool] = lambda port: False,
     ) -> None:
         self._host = host
-        self._turn = turn
+        self._is_unstored = is_unstored
         self._joined = joined
         self._stored = stored
         self._others = others
@@ -92,7 +91,8 @@ class StoreBehind:
 
     async def _pass_on(self, own: Mapping[Place, Endpoint], write: Callable[..., Awaitable[None]]) -> None:
         self._unwritten.update(own)
-        self._wake.set()
+        if not all(self._is_unstored(port) for _, port in own):
+            self._wake.set()
         await write(*own.values())
         self._note_decided(own)
 
@@ -104,7 +104,6 @@ class StoreBehind:
 
     async def _catch_up(self) -> None:
         while await self._wake.wait():
-            await self._turn()
             async for retry in Retry():
                 self._wake.clear()
                 try:

@@ -10,6 +10,7 @@
     services   a service with the backends that the store lacks
     replica    follows the store
     addresses  the addresses that the host holds in advance
+    burst      the starts that are under way, which the writer waits for
     writer     makes the store equal to the host's ports
     own_ports  the frontends' access to all of this
 

@@ -17,7 +17,7 @@ from plait.agent.replica.replica import Replica
 from plait.intent import IntentError, PortSpec
 from plait.intent.commit import spares
 from plait.intent.commit.allocation import AddressSearches
-from plait.intent.commit.transactions import Failed, Plan, born, carry_out
+from plait.intent.commit.transactions import Failed, Plan, born, carry_out, in_flight
 from plait.intent.lookup.network_view import load
 from plait.intent.ports.draft import PortDraft
 from plait.model import addresses
@@ -123,19 +123,27 @@ class HeldAddresses:
 
     async def refill(self) -> None:
         """Claim addresses in the subnets where half of the unused ones are gone. Raises StoreError."""
-        for subnet in list(self._subnets()):
-            unused = len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
-            wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
-            if 2 * unused > max(MIN_SPARES, min(wanted, self._shares.get(subnet.id, wanted))):
-                continue
-            if pool.size <= _COUNTED_SIZE:
-                claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
-                claimed = sum(addresses.number(key.rpartition("/")[2]) in pool for key in claims)
-                self._shares[subnet.id] = (pool.size - claimed + unused) // _SHARE_OF_FREE
-                wanted = min(wanted, self._shares[subnet.id])
-            if wanted > unused:
-                with suppress(IntentError, Invalid):  # The subnet is full or deleted by now.
-                    await self._claim_spares(subnet, min(wanted - unused, _TOGETHER))
+        low = list(filter(self._is_low, self._subnets()))
+        await in_flight(low, self._refill_subnet, at_once=len(low))  # So their requests are joined.
+
+    def _unused_in(self, subnet: Subnet) -> int:
+        return len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
+
+    def _is_low(self, subnet: Subnet) -> bool:
+        ports = self._ports_in(subnet.id)
+        return 2 * self._unused_in(subnet) <= max(MIN_SPARES, min(ports, self._shares.get(subnet.id, ports)))
+
+    async def _refill_subnet(self, subnet: Subnet) -> None:
+        wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
+        unused = self._unused_in(subnet)
+        if pool.size <= _COUNTED_SIZE:
+            claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
+            claimed = sum(addresses.number(key.rpartition("/")[2]) in pool for key in claims)
+            self._shares[subnet.id] = (pool.size - claimed + unused) // _SHARE_OF_FREE
+            wanted = min(wanted, self._shares[subnet.id])
+        if wanted > unused:
+            with suppress(IntentError, Invalid):  # The subnet is full or deleted by now.
+                await self._claim_spares(subnet, min(wanted - unused, _TOGETHER))
 
     async def _claim_spares(self, subnet: Subnet, count: int) -> None:
         draft = PortDraft(PortSpec(network=subnet.network, subnets=(subnet.id,) * count), 0)

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from plait.agent.faults import Faults
 from plait.agent.part import Part
-from plait.agent.replica.addresses import MIN_SPARES, HeldAddresses
+from plait.agent.replica.addresses import HeldAddresses
+from plait.agent.replica.burst import Burst
 from plait.agent.replica.pending import followed_key
 from plait.agent.replica.replica import Replica
 from plait.agent.replica.writer import Writer
@@ -32,14 +33,12 @@ from plait.model.services import Service
 from plait.retry import Retry
 from plait.store import keys, relations
 from plait.store.api import Store, StoreError, StoreUnavailable
-from plait.tasks import wait_at_most
+from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.replica")
 
 R = TypeVar("R")
 STORED_WITHIN_S = 5.0
-LULL_S, LONGEST_DELAY_S = 0.1, 1.0
-"""With gossip, a port without names is stored when changes have paused so long, or after the longer time."""
 _REMEMBERED_LOSSES = 1024
 
 
@@ -47,7 +46,7 @@ class OwnPorts(Part):
     """`records` is the local store, and `replica` the real one. `lost`: why ports were taken away, by id.
 
     `disk` None: the replica does not outlast the process. `has_gossip`: other hosts learn of endpoints
-    without the store. `has_written` is clear while changes wait for a lull: reports of the ports wait, too.
+    without the store. `on_stored` gets the ids of the ports that are no longer `is_unstored`.
     """
 
     is_vital = True
@@ -65,14 +64,17 @@ class OwnPorts(Part):
         self.records = self.replica.records
         self.addresses = HeldAddresses(self.replica, shares_addresses=has_gossip)
         self.writer = Writer(self.replica, self.lose)
+        self.burst = Burst(self.records)
+        self.on_stored: Callable[[Collection[str]], None] = lambda ports: None
         self.has_gossip = has_gossip
         self.lost: dict[str, str] = {}
         self._faults = faults
         self._disk = disk
         self._choosing, self._writing = asyncio.Lock(), asyncio.Lock()
         self._is_due, self._is_unsynced = asyncio.Event(), asyncio.Event()
-        self._is_urgent, self.has_written = asyncio.Event(), asyncio.Event()
-        self.has_written.set()
+        self._has_unsynced_intent = asyncio.Event()
+        self._unstored: set[str] = set()
+        self._note_unstored()
         self._begun = self._finished = 0
         """The numbers of the last pass of `write` that has begun, and of the last that has succeeded."""
         self._may_write = True
@@ -151,17 +153,28 @@ class OwnPorts(Part):
 
         if (port := await self._locally(project, from_held)) is None:
             try:
-                await self.write()
-                port = await from_held(self.intent(project))
+                while port is None and await self._claim_addresses(project, spec):
+                    port = await from_held(self.intent(project))
+                if port is None:
+                    await self.write()
+                    port = await from_held(self.intent(project))
                 port = port or await make(Intent(self.replica, project=project), spec)
                 await self.replica.complete()
             except StoreUnavailable as error:
                 lacking = f"address {spec.addresses[0]}" if spec.addresses else "a free address"
                 raise StoreUnavailable(f"this host does not hold {lacking}, and {error}") from None
         self.addresses.note_use(port, spec.addresses or ())
-        if any(2 * len(self.addresses.free(fixed.subnet)) <= MIN_SPARES for fixed in port.addresses):
-            self._is_urgent.set()
         return port
+
+    async def _claim_addresses(self, project: str, spec: PortSpec) -> bool:
+        """Refill the spare addresses without ending a burst. Return whether they suffice for `spec` now."""
+        if self.replica.outage or not self._may_write:
+            return False
+        async with self._writing:
+            view = await load(self.records, project, spec.network)
+            if self._with_held_addresses(spec, view) is None:
+                await self.addresses.refill()
+        return self._with_held_addresses(spec, await load(self.records, project, spec.network)) is not None
 
     def _with_held_addresses(self, spec: PortSpec, view: NetworkView) -> PortSpec | None:
         """Return `spec` with addresses that the host holds; None if it lacks one."""
@@ -204,7 +217,7 @@ class OwnPorts(Part):
                 return
             self._begun += 1
             await self.replica.complete()
-            await self.writer.write()
+            await self._write_changes()
             await self.replica.complete()
             async with self._choosing:
                 self.addresses.mark_surplus()
@@ -216,10 +229,25 @@ class OwnPorts(Part):
                 self.records.settle(surplus)
             await self.addresses.refill()
             self._is_late, self._finished = False, self._begun
-            self.has_written.set()
             self._faults.set(
                 "replica", *map(fault_kinds.CHANGE_REFUSED.quoting, dict.fromkeys(self.writer.problems))
             )
+
+    async def _write_changes(self) -> None:
+        self._note_unstored()
+        await self.writer.write()
+        if stored := {port for port in self._unstored if not self.is_unstored(port)}:
+            self._unstored -= stored
+            self.on_stored(stored)
+
+    def _note_unstored(self) -> None:
+        ports = (key.rpartition("/")[2] for key in self.records.pending if key.startswith(keys.BOUND))
+        self._unstored.update(filter(self.is_unstored, ports))
+
+    def is_unstored(self, port: str) -> bool:
+        """Whether a port (an id) exists, and has yet to be created in the store."""
+        change = self.records.pending.get(keys.bound(self.records.host, port))
+        return change is not None and change.is_new and change.value is not None
 
     async def stored(self) -> bool:
         """Wait until a store that answers has all changes, so that a user's next command finds them."""
@@ -271,28 +299,21 @@ class OwnPorts(Part):
                 except StoreError as error:
                     log.debug("containers can't be stored yet", reason=str(error))
                     is_done = False
-                self.has_written.set()
                 if is_done:
                     retry.succeeded()
                 is_idle = is_done or not self._may_write
                 await wait_at_most(self._is_due, None if is_idle else retry.next_delay_s())
-                if self.has_gossip:
-                    await self._lull()
-
-    async def _lull(self) -> None:
-        """Wait while an engine builds ports, because nobody needs the states in between."""
-        for _ in range(round(LONGEST_DELAY_S / LULL_S)):
-            if self._is_urgent.is_set() or not (self._is_due.is_set() and self.records.pending):
-                break
-            self._is_due.clear()
-            self.has_written.clear()
-            await wait_at_most(self._is_urgent, LULL_S)
-        self._is_urgent.clear()
+                await self.burst.over()
 
     async def _keep_synced(self) -> None:
-        """Sync every change soon: after a power failure, older rules would open what is closed by now."""
+        """Sync intent at once: after a power failure, older rules would open what is closed by now.
+
+        The ports of a burst can wait, because they end with the power.
+        """
         while await self._is_unsynced.wait():
+            await until_one_ends(self.burst.over(), wait_at_most(self._has_unsynced_intent, None))
             self._is_unsynced.clear()
+            self._has_unsynced_intent.clear()
             retry = Retry()
             while not await self.sync():
                 await retry.pause()
@@ -301,9 +322,10 @@ class OwnPorts(Part):
 
     def _records_changed(self, changed: Collection[str]) -> None:
         self._is_unsynced.set()
-        unstored = (key for key in changed if key in self.records.pending and key.startswith(keys.BOUND))
-        if any((port := self.records.find(Port, key)) and port.aliases for key in unstored):
-            self._is_urgent.set()  # The user's next command may name the container.
+        if any(key not in self.records.pending for key in changed):
+            self._has_unsynced_intent.set()
+        if self.has_gossip:  # Otherwise each start waits for the store.
+            self.burst.note(changed)
         if self.records.pending or any(
             key.startswith((keys.SPARES, keys.DOCKER, keys.NETWORKS)) for key in changed
         ):

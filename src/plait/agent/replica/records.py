@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -69,6 +69,8 @@ class ReplicaRecords(MemoryStore):
         self._sources: dict[str, Records] = {}
         """The inverse. Two objects may have one claim for a moment, because prefixes arrive in any order."""
         self._references: defaultdict[str, dict[str, set[str]]] = defaultdict(dict)
+        self._reached: tuple[set[str], set[str]] | None = None
+        """The last argument and result of `reachable`, until a reference changes."""
         self._contents.apply([Put(keys.inventory(host), encode(Host(name=host)))])
         self._restore({} if disk is None else disk.load())
 
@@ -76,7 +78,7 @@ class ReplicaRecords(MemoryStore):
 
     def find(self, kind: type[E], key: str) -> E | None:
         """Return an object with its pending change; None if it is missing or unreadable."""
-        return next(readable(kind, self._contents.get([key]).items), None)
+        return cast("E | None", _decoded_as(kind, self.items[key].value)) if key in self.items else None
 
     def find_all(self, kind: type[E], prefix: str) -> list[E]:
         return list(readable(kind, self._contents.snapshot(prefix).items))
@@ -103,9 +105,14 @@ class ReplicaRecords(MemoryStore):
                 return f"{key}/"
         return ""
 
-    def reachable(self, roots: Iterable[str]) -> set[str]:
+    def reachable(self, roots: set[str]) -> set[str]:
         """Return these prefixes, and all that their records refer to in any number of steps."""
-        reached, new = set[str](), set(roots)
+        if self._reached is None or self._reached[0] != roots:
+            self._reached = roots, self._follow_references(roots)
+        return self._reached[1]
+
+    def _follow_references(self, roots: set[str]) -> set[str]:
+        reached, new = set[str](), roots
         while new:
             reached |= new
             references = (named for prefix in new for named in self._references.get(prefix, {}).values())
@@ -130,6 +137,7 @@ class ReplicaRecords(MemoryStore):
         """Drop a prefix that is out of scope."""
         stored = self.stored.pop(prefix)
         self._references.pop(prefix, None)
+        self._reached = None
         self._update(stored, [(_PREFIX + prefix, None), *((_STORED + key, None) for key in stored)])
 
     def announce(self, port: str, endpoint: Endpoint | None) -> None:
@@ -241,7 +249,10 @@ class ReplicaRecords(MemoryStore):
             self._disk.save(entries)
         for key in changed:
             if prefix := self.prefix_of(key):
-                _set_or_remove(self._references[prefix], key, set(self._named_by(key)) - {prefix} or None)
+                named = set(self._named_by(key)) - {prefix} or None
+                if named != self._references[prefix].get(key):
+                    _set_or_remove(self._references[prefix], key, named)
+                    self._reached = None
         self._derive({self._service_folder(key) or key for key in changed})
         for watcher in self.watchers if entries else ():
             watcher(changed)
@@ -317,11 +328,17 @@ class ReplicaRecords(MemoryStore):
         return records | {followed_key(thing): encode(thing) for thing in (service, *merged)}
 
 
-@lru_cache(maxsize=256)
 def _decoded(key: str, value: bytes | None) -> Entity | None:
-    if value is not None and (kind := type_at(key)) is not None:
-        with suppress(Invalid):
-            return decode(kind, value)
+    return None if value is None or (kind := _type_at(key)) is None else _decoded_as(kind, value)
+
+
+_type_at = lru_cache(maxsize=256)(type_at)
+
+
+@lru_cache(maxsize=256)
+def _decoded_as(kind: type[Entity], value: bytes) -> Entity | None:
+    with suppress(Invalid):
+        return decode(kind, value)
     return None
 
 

@@ -53,14 +53,13 @@ class _Lost(IntentError):
 class Writer:
     """`problems`: the refusals of the last `write`, whose changes stay pending.
 
-    `on_lost` gets a port that must be removed, and the reason. `on_written` gets the id of a port that is new
-    in the store. `tidy` gets a Docker network after its removal. While `is_shutting_down`, HTTP routes keep
-    their retired ports, because the store may be unavailable when the containers return.
+    `on_lost` gets a port that must be removed, and the reason. `tidy` gets a Docker network after its
+    removal. While `is_shutting_down`, HTTP routes keep their retired ports, because the store may be
+    unavailable when the containers return.
     """
 
     def __init__(self, replica: Replica, on_lost: Callable[[Port, str], None]) -> None:
         self.problems: list[str] = []
-        self.on_written: Callable[[str], None] = lambda port: None
         self.tidy: Callable[[Intent, DockerNetwork], Awaitable[None]] | None = None
         self.is_shutting_down: Callable[[], Awaitable[bool]] | None = None
         self._store = replica
@@ -140,8 +139,6 @@ class Writer:
                 self._on_lost(port, error.problem)
             return
         self._records.settle({key: change})
-        if change.is_new:
-            self.on_written(id)
 
     async def _plan_port(self, before: Port | None, port: Port) -> tuple[list[Compare], list[Write]]:
         had = {} if before is None else records_of(before)

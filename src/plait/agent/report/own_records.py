@@ -12,7 +12,7 @@ Rule 4: while the store is unavailable, records wait, and newer ones replace the
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar, Generic, TypeVar
 
 import structlog
@@ -20,7 +20,6 @@ import structlog
 from plait.retry import Retry
 from plait.store.api import MAX_COMMIT_OPS, Conflict, Item, Store, StoreError, Write
 from plait.store.reads import as_read, portions
-from plait.tasks import at_once
 
 log = structlog.get_logger("plait.report")
 
@@ -34,8 +33,8 @@ class OwnRecords(ABC, Generic[R]):
     """The records' name in the log."""
 
     def __init__(self, store: Store) -> None:
-        self.turn: Callable[[], Awaitable[object]] = at_once
-        """Returns when records are to be written."""
+        self.can_wait: Callable[[str], bool] = lambda id: False
+        """Whether a record is worth no commit of its own, because it will be set again."""
         self._store = store
         self._waiting: dict[str, R | None] = {}
         self._writing: dict[str, R | None] = {}
@@ -52,12 +51,12 @@ class OwnRecords(ABC, Generic[R]):
     def set(self, id: str, record: R | None) -> None:
         """Set the desired record, or None to remove it."""
         self._waiting[id] = record
-        self._wake.set()
+        if not self.can_wait(id):
+            self._wake.set()
 
     async def run(self) -> None:
         """Run for ever."""
         while await self._wake.wait():
-            await self.turn()
             async for retry in Retry():
                 await self._may_write.wait()
                 self._wake.clear()

@@ -8,7 +8,7 @@ written. Endpoints are announced before the status is written: a plane may work 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 
 import msgspec
@@ -103,10 +103,10 @@ class Reporting(ConnectionPart):
         self._dirty.update(ports)
         self._wake.set()
 
-    def repeat(self, port: str) -> None:
-        """Report a port again that the store has only now, because it keeps no reports of unknown ports."""
-        self._to_repeat.add(port)
-        self._judge_again([port])
+    def repeat(self, ports: Collection[str]) -> None:
+        """Report ports again that the store has only now, because it keeps no reports of unknown ports."""
+        self._to_repeat.update(ports)
+        self._judge_again(ports)
 
     async def in_force(self, port: Port) -> PortStatus:
         """Return a port's status once the switch has it with its groups, or once it can't come up."""

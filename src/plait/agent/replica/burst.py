@@ -1,0 +1,69 @@
+"""A burst of starts, during which the work that no container waits for is put off.
+
+An engine builds a port in several calls, and the container's names come last. So a port without names is a
+start that is under way, and a burst is over when no such port is left. A single container ends its own burst,
+and waits for no timer. The times only bound the wait for a start that never ends.
+"""
+
+import asyncio
+from collections.abc import Collection
+
+from plait.agent.replica.records import ReplicaRecords
+from plait.intent.commit import spares
+from plait.model.entities import OtherNames, Port
+from plait.store import keys
+from plait.tasks import wait_at_most
+
+NEXT_CALL_S = 3.0
+"""How long a port that Docker is still building may stay unchanged."""
+NAMES_S = 0.1
+"""How long any other port may wait for names, or a removed one for its successor."""
+LONGEST_S = 10.0
+
+
+class Burst:
+    """The starts that are under way on the host of `records`. They are known from `note`."""
+
+    def __init__(self, records: ReplicaRecords) -> None:
+        self._records = records
+        self._deadlines: dict[str, float] = {}
+        """By the key of its port, when a start counts as stalled."""
+        self._is_shorter = asyncio.Event()
+
+    def note(self, changed: Collection[str]) -> None:
+        """Take the keys that have changed in the records."""
+        records = self._records
+        for key in changed:
+            if key.startswith(keys.BOUND) and key in records.pending:
+                now, before = asyncio.get_running_loop().time(), self._ends_at
+                self._deadlines = {other: at for other, at in self._deadlines.items() if at > now}
+                self._deadlines[key] = now + _timeout_s(records.find(Port, key))
+                if self._ends_at < before:
+                    self._is_shorter.set()
+            elif key.startswith(keys.SPARES) and records.stored_value(key) == spares.RECALLED:
+                self._is_shorter.set()
+
+    async def over(self) -> None:
+        """Return once no start is under way, or after `LONGEST_S`."""
+        clock = asyncio.get_running_loop().time
+        latest = clock() + LONGEST_S
+        while (left_s := min(latest, self._ends_at) - clock()) > 0 and not self._owes_address():
+            self._is_shorter.clear()
+            await wait_at_most(self._is_shorter, left_s)
+
+    def _owes_address(self) -> bool:
+        """Whether a command or another host waits for one of this host's spare addresses."""
+        return spares.RECALLED in self._records.stored.get(keys.spare.prefix(self._records.host), {}).values()
+
+    @property
+    def _ends_at(self) -> float:
+        return max(self._deadlines.values(), default=0.0)
+
+
+def _timeout_s(port: Port | None) -> float:
+    """Return how long to wait for a port's next change."""
+    if port is None or port.is_auxiliary:
+        return NAMES_S
+    if port.aliases:
+        return 0.0
+    return NEXT_CALL_S if port.namespace is None or port.other_names is OtherNames.HOLD else NAMES_S
