@@ -1,6 +1,6 @@
 """How long a new port takes: from the call that creates it to the first ping across hosts.
 
-    bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn]
+    bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn] [--earlier COMMIT]
     scripts/kernel -- bench/run port-up --scales 0       in the kernel datapath
 
 Claims: no slower than OVN in an empty cluster, at most 0.25 times its time beside 10,000 ports, and flat:
@@ -10,7 +10,8 @@ The container and its link exist beforehand, and a far container on the other ho
 clock starts when the frontend's call begins and stops when the first reply is back. Plait (on etcd, on
 SQLite, and without the fast path, as beside the kernel's datapath) and OVN take turns, each in a lab of its
 own. The single steps are measured in separate runs, because observing them costs time. Growth is against labs
-without background ports that take their turns in the very same rounds.
+without background ports that take their turns in the very same rounds. With `--earlier`, the agents of that
+commit take turns, too, because the ratio to OVN differs between machines.
 
 The clock of `scripts/kernel` runs 20 times slower while its machine computes, so those figures show mostly
 the waiting. They have no goals, and no single steps.
@@ -21,8 +22,13 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest.mock import patch
+
+from tests.earlier import unpack
 
 from frame import plan
 from frame.contender import Contender
@@ -143,6 +149,15 @@ def parts(
     return number
 
 
+@contextmanager
+def earlier(commit: str) -> Iterator[Plait]:
+    with TemporaryDirectory() as folder, ExitStack() as stack:
+        with patch.dict(os.environ, PYTHONPATH=str(unpack(commit, Path(folder)))):
+            contender = stack.enter_context(plait(f"b{os.getpid()}-earlier", "etcd"))
+        contender.name = f"Plait at {commit}, etcd"
+        yield contender
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -150,6 +165,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=15)
     parser.add_argument("--scales", default="0,10000", help="background ports, rising")
     parser.add_argument("--without-ovn", action="store_true")
+    parser.add_argument("--earlier")
     options = parser.parse_args()
     record = Record("port-up", part="kernel" if uses_kernel_datapath() else "")
     lack = missing()
@@ -161,6 +177,8 @@ def main() -> None:
         ]
         if contenders[0].lab.settings.datapath == USERSPACE:
             contenders.append(stack.enter_context(plait(f"b{os.getpid()}-slow", "etcd", fast_path="off")))
+        if options.earlier:
+            contenders.append(stack.enter_context(earlier(options.earlier)))
         scales = [int(scale) for scale in options.scales.split(",")]
         empty = [stack.enter_context(plait(f"b{os.getpid()}-etcd-0", "etcd"))] if scales[-1] else []
         if not (lack or options.without_ovn):

@@ -131,7 +131,7 @@ class Driver:
             self.parts.add(*extension(self))
         self.engine.gate.on_ready(self.engine.open_gate)
         self.engine.gate.on_open = self._on_view_complete
-        self.engine.on_dirty(self._on_dirty, endpoints=False)
+        self.engine.on_dirty(self._on_dirty, "host")
         self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
     def _wire_view(self, store: Store, last_view: StateCache, *, boot: str, tenure: HostClaim | None) -> None:

@@ -137,27 +137,25 @@ class Engine:
         self.on_endpoint: Callable[[str, Endpoint | None], None] = lambda port, endpoint: None
         self.on_compiled: Callable[[Touched], None] = lambda touched: None
         self._remember = remember
-        self._watchers: list[tuple[Watcher, bool]] = []
+        self._watchers: list[tuple[Watcher, frozenset[KeyKind], bool]] = []
         self._behind: dict[Key, None] = {}
         self._is_opening = False
         self._more = asyncio.Event()
 
-    def on_dirty(self, watcher: Watcher, *, endpoints: bool = True) -> None:
-        """Call `watcher` with the dirty keys after every change that touched some.
+    def on_dirty(self, watcher: Watcher, *kinds: KeyKind, endpoints: bool = True) -> None:
+        """Call `watcher` with the dirty keys after every change that touched one of `kinds`, or else any.
 
-        Without `endpoints` it gets no keys of the kinds "station" and "endpoints", which come in bulk.
+        The kinds "station" and "endpoints" come in bulk. It gets none of them without `endpoints`, or if it
+        names only others.
         """
-        self._watchers.append((watcher, endpoints))
+        wants_endpoints = not _OF_ENDPOINTS.isdisjoint(kinds) if kinds else endpoints
+        self._watchers.append((watcher, frozenset(kinds), wants_endpoints))
 
     def wakes_on(self, *kinds: KeyKind) -> asyncio.Event:
         """Return an event that is set after every change that touches a key of these kinds."""
-        event, relevant = asyncio.Event(), frozenset(kinds)
-
-        def watch(dirty: set[Key]) -> None:
-            if any(key.kind in relevant for key in dirty):
-                event.set()
-
-        self.on_dirty(watch, endpoints=not relevant.isdisjoint(_OF_ENDPOINTS))
+        event = asyncio.Event()
+        if kinds:
+            self.on_dirty(lambda dirty: event.set(), *kinds)
         return event
 
     def change(self, changes: Iterable[Change]) -> None:
@@ -189,8 +187,12 @@ class Engine:
 
     def notify_watchers(self, dirty: set[Key]) -> None:
         """Notify the watchers of these keys."""
+        if not (touched := {key.kind for key in dirty}):
+            return
         others = {key for key in dirty if key.kind not in _OF_ENDPOINTS}
-        for watcher, wants_endpoints in self._watchers:
+        for watcher, kinds, wants_endpoints in self._watchers:
+            if kinds and kinds.isdisjoint(touched):
+                continue
             if keys := dirty if wants_endpoints else others:
                 watcher(keys)
 

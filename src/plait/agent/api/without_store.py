@@ -80,7 +80,7 @@ class WithoutStore(Part):
         self._started_at, self._had_store = time.time(), False
         self._have_hosts_changed, self._is_unsaved = asyncio.Event(), asyncio.Event()
         self._engine.components.on_change(self._note_store)
-        self._engine.on_dirty(self._note_hosts, endpoints=False)
+        self._engine.on_dirty(self._note_hosts, "host")
         self._note_hosts({Key("host", name) for name in self._view.ids(LiveHost)})
 
     def handlers(self) -> Mapping[str, Handler]:

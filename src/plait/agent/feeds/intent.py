@@ -100,9 +100,9 @@ class IntentFeed(Part):
             self._always_wanted.add((ExternalSource, ""))
         # Until these are read, they keep the state cache's external networks and routers in the view.
         self._loader.open(self._always_wanted)
-        engine.on_dirty(self._follow_uplinks, endpoints=False)
-        engine.on_dirty(self._follow_arrivals, endpoints=False)
-        engine.on_dirty(self._follow_new_networks, endpoints=False)
+        engine.on_dirty(self._follow_uplinks, "uplinks")
+        engine.on_dirty(self._follow_arrivals, "arrivals")
+        engine.on_dirty(self._follow_new_networks, "network")
         engine.gate.wait_for(PortsSource.named(engine.view.host), HOSTS)
         if can_have_host_uplink:
             engine.gate.wait_for(ExternalSource.named(""))

@@ -66,7 +66,7 @@ class ReachFeed(Part):
         self._live = asyncio.Event()
         self._taken_in = asyncio.Event()
         self.on_handover: Callable[[], None] = lambda: None
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "asking")
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -93,7 +93,7 @@ class ReachFeed(Part):
         return self._engine.view.get(OnDemandNetwork, network) is not None
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        if self._engine.view.count(OnDemandNetwork) and any(key.kind == "asking" for key in dirty):
+        if self._engine.view.count(OnDemandNetwork):
             self._taken_in.set()
 
     async def _follow_plane(self) -> None:

@@ -67,7 +67,7 @@ class PathProbes(Part):
         self._probes = UnansweredProbes[_Echo](ROUNDS)
         self._turn = 0
         self._plan: tuple[list[str], list[str], dict[Transport, int]] | None = None
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "host", "network", "room", "tunnels")
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.TUNNEL_PROBE: self._receive}
@@ -87,8 +87,7 @@ class PathProbes(Part):
                 await asyncio.sleep(REST_S - ROUND_S)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in ("host", "network", "room", "tunnels") for key in dirty):
-            self._plan = None
+        self._plan = None
 
     async def _send_round(self) -> None:
         switch, frames = self._switch.connection, dict(self._echo_frames())

@@ -60,7 +60,7 @@ class Arrivals(DevicePart):
         self._sending: set[str] = set()
         self._announced: set[str] = set()
         self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "port")
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.ARRIVAL: self._note_frame}

@@ -37,7 +37,7 @@ class EndpointQueries(ConnectionPart):
         self._send = send
         self._left: dict[str, int] = {}
         self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "ofport", "port")
 
     def switch_connected(self) -> None:
         """Ask all endpoints: the switch is connected, or again."""

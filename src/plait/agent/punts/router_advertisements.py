@@ -48,7 +48,7 @@ class RouterAdvertisements(ConnectionPart):
         self._touched: set[str] = set()
         self._solicitors: set[int] = set()
         self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty)
+        engine.on_dirty(self._on_dirty, "network", "subnets", "interfaces of network", "room", "station")
 
     def answer(self, punted: Punted) -> None:
         """Answer a solicitation in the next turn; several from one port in a turn get one answer."""

@@ -66,7 +66,7 @@ class UplinkNeighbours(Part):
         self._is_swept = True
         self._has_pinned = False
         self._external: dict[int, Network] | None = None
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "network", "router", "subnet")
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.UPLINK: self.missing, Punt.NEIGHBOUR: self.receive_answer}

@@ -38,7 +38,7 @@ class HostRecord(Part):
         self._arrival: Mapping[Transport, int] = {}
         self._published: LiveHost | None = None
         self._is_final = False
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "host", "tunnels")
 
     def appear(self, here: LiveHost) -> None:
         """Begin the record; `here` has all fields but those that the other methods set."""
@@ -61,8 +61,7 @@ class HostRecord(Part):
             self._update()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        if any(key.kind in ("host", "tunnels") for key in dirty):
-            self._update()
+        self._update()
 
     def _update(self) -> None:
         if self._here is None or not self._arrival:
@@ -101,7 +100,7 @@ class HostFailures(Part):
         self._store = store
         self._events: asyncio.Queue[tuple[str, float | None, bool]] = asyncio.Queue()
         self._noted: set[str] = set()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "host")
 
     async def run(self) -> None:
         """Run for ever."""

@@ -125,7 +125,8 @@ class SwitchDatabase(Part):
     def _on_dirty(self, dirty: set[Key]) -> None:
         self._dirty.update(key.id for key in dirty if key.kind in ("port", "subports", "arrival"))
         self._all_dirty |= any(key.kind in ("network", "room") for key in dirty)
-        self._wake.set()
+        if self._dirty or self._all_dirty:
+            self._wake.set()
         named = [key.id for key in dirty if key.kind in ("port", "ports by name")]
         if Key("arrivals", "") in dirty:
             expected = {arrival.port.name: arrival.port.id for arrival in self._engine.view.all(Arrival)}

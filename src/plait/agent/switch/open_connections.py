@@ -35,7 +35,7 @@ class OpenConnections(Part):
         """Run until cancelled."""
         await self._engine.gate.opened()
         self._on_dirty(set(self._engine.view.owners()))
-        self._engine.on_dirty(self._on_dirty)
+        self._engine.on_dirty(self._on_dirty, "station")
         while await self._wake.wait():
             while self._rounds:
                 await asyncio.sleep(_PAUSES_S[min(self._rounds.values())])

@@ -91,7 +91,7 @@ class UnderlayNeighbours(UnderlayPart):
         self._routers: set[str] = set()
         self._wake = asyncio.Event()
         self._device: str | None = None
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "host", "remote prefix", "tunnels", "collector ports")
 
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
         self.use(device_with_address(self._address) if is_userspace else None)

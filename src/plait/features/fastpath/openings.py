@@ -36,7 +36,7 @@ class Openings(Part):
         self.programs: Programs | None = None
         self._hindering: set[str] = set()
         self._have_changed = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "rule", "group", "observed")
 
     def flows_changed(self) -> None:
         """Introduce all at once."""

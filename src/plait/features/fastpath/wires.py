@@ -41,7 +41,7 @@ class Wires:
         self._underlay: Underlay | None = None
         self._uplinks: Mapping[str, int] = {}
         self._repeated: object = None
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "host", "network", "room")
 
     def use(self, programs: Programs, underlay: Underlay) -> None:
         """Start, or continue with another underlay."""

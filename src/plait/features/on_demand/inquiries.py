@@ -231,7 +231,7 @@ class Inquiries(Part):
         self._tasks = asyncio.TaskGroup()
         self.locations = Locations(engine, store, reach, on_lost=self._ask_for_heir)
         self.standing = PinnedLookups()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "asking", "subnets", "backends")
 
     @property
     def all(self) -> Mapping[Question, Inquiry]:

@@ -146,7 +146,7 @@ class AddressListing(Part):
         self._lease = LeaseKeeper(store, ttl_s, renewals=3)
         self._written: set[str] = set()
         self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, endpoints=False)
+        engine.on_dirty(self._on_dirty, "plugged in", "reach", "subnets")
 
     async def run(self) -> None:
         """Run for ever."""
@@ -168,8 +168,7 @@ class AddressListing(Part):
             await wait_at_most(self._wake, interval_s if self._written else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
-        has_work = self._written or self._engine.view.sets("reach")
-        if has_work and any(key.kind in ("plugged in", "reach", "subnets") for key in dirty):
+        if self._written or self._engine.view.sets("reach"):
             self._wake.set()
 
     async def _write(self, wanted: set[str]) -> None:
