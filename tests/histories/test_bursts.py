@@ -41,7 +41,7 @@ async def test_twenty_starts_are_stored_and_reported_together(intent, h1, h2):
     await asyncio.sleep(4 * AT_ONCE_S)
     after = await stored(intent)
     assert len(after.items) == 20
-    assert after.revision - before.revision == 4, "two commits of ports, and two of spare addresses"
+    assert after.revision - before.revision == 5, "two commits of ports, and three of spare addresses"
     assert reports == [{port.id for port in ports}]
 
 
@@ -78,7 +78,7 @@ async def test_a_burst_delays_the_sync_of_its_ports_but_not_of_policy(intent, h1
     await begin(h1, 1)
     await asyncio.sleep(1)
     assert h1.disk.synced is before
-    group = await intent.groups.set("jail", isolated=False)
+    group = await intent.groups.set("jail", stateful=False)
     await asyncio.sleep(ROUND_TRIP_S)
     entry = f"stored {keys.group(group.id)}"
     assert before[entry] != h1.disk.synced[entry] == h1.disk.saved[entry]

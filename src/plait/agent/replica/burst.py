@@ -35,6 +35,8 @@ class Burst:
         records = self._records
         for key in changed:
             if key.startswith(keys.BOUND) and key in records.pending:
+                if key in records.items and records.items[key].value == records.stored_value(key):
+                    continue  # Only the store has caught up.
                 now, before = asyncio.get_running_loop().time(), self._ends_at
                 self._deadlines = {other: at for other, at in self._deadlines.items() if at > now}
                 self._deadlines[key] = now + _timeout_s(records.find(Port, key))

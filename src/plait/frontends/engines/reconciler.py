@@ -277,7 +277,15 @@ class ContainerReconciler(Part):
 
     # -- the store
 
+    def _only_joins_services(self, tracked: _Tracked) -> bool:
+        """Whether a container is a new backend of known services, which gossip has announced already."""
+        is_new = all(self._site.own.is_unstored(port.endpoint.port) for port in tracked.plan.ports)
+        is_open = not any(port.is_closed for port in tracked.plan.ports)
+        return is_new and is_open and bool(tracked.plan.backends) and not tracked.unknown
+
     async def _share(self, id: str) -> bool:
+        if id in self._tracked and self._only_joins_services(self._tracked[id]):
+            await self._site.own.burst.over()
         if (tracked := self._tracked.get(id)) is None:
             return True
         container, wanted, refusals = tracked.container, tracked.plan, Refusals()
