@@ -19,8 +19,6 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, NoReturn
 
-from plait.net.process_id import ProcessId
-
 SIGNAL = signal.SIGHUP
 _STATE_VARIABLE = "PLAIT_STATE_DESCRIPTOR"
 _OBEYS_WITHIN_S = 5.0
@@ -38,6 +36,8 @@ def is_outdated(pid: int) -> bool:
 
 def renew(pid_file: Path) -> None:
     """Have the recorded process run its program again if it is outdated; block until it obeys or ends."""
+    from plait.net.process_id import ProcessId  # Only the agent needs it, and it costs a process 2 MB.
+
     process = ProcessId.read(pid_file)
     try:
         if process is None or not process.alive or not is_outdated(process.pid):

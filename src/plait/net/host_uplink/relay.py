@@ -8,21 +8,24 @@ port. The descriptor is a listening unix socket. A request there is one line of 
 `Port`. The answer is one line, with an error number for each; 0: the port is held. PORTS is a JSON
 object with the ports whose sockets the process inherits, by descriptor.
 
-The process keeps its ports and clients when it runs its program again (`net/reexec.py`). That can happen at
-any `await`, so no accepted socket and no byte of a client waits in a local variable there.
+The process keeps its ports and clients when it runs its program again (`net/reexec.py`). That can happen
+between any two callbacks, so a client's bytes stay in its socket until they are sent.
+
+Most hosts run it for years without a client, so it imports little.
 """
 
-import asyncio
 import json
 import resource
 import socket
 import sys
-from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
+from selectors import EVENT_READ, EVENT_WRITE
 from typing import Any, NamedTuple
 
 from plait.net import reexec
+from plait.net.poller import Poller
 from plait.net.sockets import bound
 
 MOST_CLIENTS = 2048
@@ -32,6 +35,8 @@ _IDLE_S = 90.0
 """A UDP client is forgotten after this time without an answer, as by Docker's proxy."""
 _CONNECTS_WITHIN_S = 30.0
 _FIRST_REQUEST_WITHIN_S = 60.0
+_ANSWER_READ_WITHIN_S = 5.0
+_OUT_OF_FILES_S = 0.1
 _CHUNK_BYTES = 1 << 16
 _PKTINFO = {socket.AF_INET: (socket.IPPROTO_IP, 8), socket.AF_INET6: (socket.IPPROTO_IPV6, 49)}
 """IP_PKTINFO and IPV6_RECVPKTINFO: an answer leaves from the address that the client sent to."""
@@ -68,44 +73,47 @@ class _Client(NamedTuple):
 class _Held:
     """A port with its socket and its clients. `port` may change while the socket stays."""
 
-    def __init__(self, port: Port, inherited: socket.socket | None = None) -> None:
+    def __init__(self, poller: Poller, port: Port, inherited: socket.socket | None = None) -> None:
+        self.poller = poller
         self.port = port
-        self._socket = inherited or bound(*port[:3])
-        self._clients: dict[asyncio.Task[None], _Client] = {}
-        self._upstreams: dict[tuple[Any, ...], socket.socket] = {}
-        """By the address of a UDP client."""
-        self._task = asyncio.create_task(self._accept() if port.protocol == "tcp" else self._receive())
+        self.listener = inherited or bound(*port[:3])
+        self.connections: set[_TcpClient] = set()
+        self.senders: dict[tuple[Any, ...], _UdpClient] = {}
+        if port.protocol != "tcp":
+            self.listener.setsockopt(*_PKTINFO[self.listener.family], 1)
+        self._listen()
 
-    async def close(self) -> None:
-        tasks = [self._task, *self._clients]
-        for each in tasks:
-            each.cancel()
-        await asyncio.wait(tasks)
-        self._socket.close()
+    @property
+    def clients(self) -> "list[_TcpClient | _UdpClient]":
+        return [*self.connections, *self.senders.values()]
 
-    def state(self) -> tuple[int, Port, list[_Client]]:
-        """Return the port's descriptor, the port, and its clients."""
-        clients = [client for task, client in self._clients.items() if not task.done()]
-        return self._socket.fileno(), self.port, clients
+    def close(self) -> None:
+        for client in self.clients:
+            client.close()
+        self.poller.cancel(self._listen)
+        self.poller.close(self.listener)
 
     def resume(self, client: _Client) -> None:
-        """Serve a client from the `state` of the previous program."""
-        upstream = reexec.inherited_socket(client.upstream)
+        """Serve a client of the previous program."""
+        upstream, peer = reexec.inherited_socket(client.upstream), tuple(client.peer)
         if client.connection is None:
             arrival = [(level, kind, bytes.fromhex(data)) for level, kind, data in client.arrival]
-            self._serve_udp(tuple(client.peer), arrival, upstream)
+            self.senders[peer] = _UdpClient(self, peer, arrival, upstream)
         else:
-            self._serve_tcp(reexec.inherited_socket(client.connection), upstream)
+            self.connections.add(_TcpClient(self, reexec.inherited_socket(client.connection), upstream))
+
+    def _listen(self) -> None:
+        self.poller.watch(self.listener, self._accept if self.port.protocol == "tcp" else self._receive)
 
     def _upstream(self, client: str) -> socket.socket | None:
         """Return a new socket towards the endpoint; None if the client is not served."""
         is_local = ip_address(client.partition("%")[0]).is_loopback
         source = self.port.from_host if is_local else self.port.from_others
-        if not source or len(self._clients) >= MOST_CLIENTS:
+        if not source or len(self.connections) + len(self.senders) >= MOST_CLIENTS:
             return None
         made = None
         try:
-            made = socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, self._socket.type)
+            made = socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, self.listener.type)
             made.setblocking(False)
             made.bind((source, 0))
             with suppress(BlockingIOError):  # TCP's handshake has begun.
@@ -116,71 +124,103 @@ class _Held:
             return None
         return made
 
-    def _serve(self, client: _Client, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._clients[task] = client
-        task.add_done_callback(self._clients.pop)
-
-    # -- TCP
-
-    async def _accept(self) -> None:
-        while True:
-            await _readable(self._socket)
-            try:
-                client, peer = self._socket.accept()
-            except OSError:
-                await asyncio.sleep(0.1)  # The process has no descriptor left.
-                continue
-            if (upstream := self._upstream(peer[0])) is None:
-                client.close()
-            else:
-                client.setblocking(False)
-                self._serve_tcp(client, upstream)
-
-    def _serve_tcp(self, client: socket.socket, upstream: socket.socket) -> None:
-        self._serve(_Client(upstream.fileno(), client.fileno()), _join(client, upstream))
-
-    # -- UDP
-
-    async def _receive(self) -> None:
-        self._socket.setsockopt(*_PKTINFO[self._socket.family], 1)
-        while True:
-            await _readable(self._socket)
-            with suppress(OSError):
-                data, arrival, _, peer = self._socket.recvmsg(_CHUNK_BYTES, 128)
-                if peer not in self._upstreams and (upstream := self._upstream(peer[0])) is not None:
-                    self._serve_udp(peer, arrival, upstream)
-                if peer in self._upstreams:
-                    self._upstreams[peer].sendto(data, self.port[3:5])
-
-    def _serve_udp(self, peer: tuple[Any, ...], arrival: list[Any], upstream: socket.socket) -> None:
-        self._upstreams[peer] = upstream
-        written = tuple((level, kind, data.hex()) for level, kind, data in arrival)
-        self._serve(_Client(upstream.fileno(), None, peer, written), self._answer(peer, arrival))
-
-    async def _answer(self, peer: tuple[Any, ...], arrival: list[Any]) -> None:
+    def _accept(self) -> None:
         try:
-            with self._upstreams[peer] as upstream, suppress(OSError):
-                while True:
-                    async with asyncio.timeout(_IDLE_S):
-                        await _readable(upstream)
-                    with suppress(BlockingIOError):
-                        self._socket.sendmsg([upstream.recv(_CHUNK_BYTES)], arrival, 0, peer)
-        finally:
-            del self._upstreams[peer]
+            client, peer = self.listener.accept()
+        except OSError:
+            self.poller.forget(self.listener)
+            self.poller.call_later(self._listen, _OUT_OF_FILES_S)
+            return
+        if (upstream := self._upstream(peer[0])) is None:
+            client.close()
+        else:
+            client.setblocking(False)
+            self.connections.add(_TcpClient(self, client, upstream))
+
+    def _receive(self) -> None:
+        with suppress(OSError):
+            data, arrival, _, peer = self.listener.recvmsg(_CHUNK_BYTES, 128)
+            if peer not in self.senders and (upstream := self._upstream(peer[0])) is not None:
+                self.senders[peer] = _UdpClient(self, peer, arrival, upstream)
+            if peer in self.senders:
+                self.senders[peer].upstream.sendto(data, self.port[3:5])
 
 
-async def _join(client: socket.socket, upstream: socket.socket) -> None:
-    with client, upstream:
+class _UdpClient:
+    """Returns the endpoint's datagrams to a client."""
+
+    def __init__(
+        self, held: _Held, peer: tuple[Any, ...], arrival: list[Any], upstream: socket.socket
+    ) -> None:
+        self.upstream = upstream
+        self.state = _Client(
+            upstream.fileno(), None, peer, tuple((level, kind, data.hex()) for level, kind, data in arrival)
+        )
+        self._held = held
+        self._arrival = arrival
+        held.poller.watch(upstream, self._answer)
+        held.poller.call_later(self.close, _IDLE_S)
+
+    def close(self) -> None:
+        del self._held.senders[self.state.peer]
+        self._held.poller.cancel(self.close)
+        self._held.poller.close(self.upstream)
+
+    def _answer(self) -> None:
+        self._held.poller.call_later(self.close, _IDLE_S)
         try:
-            if not _is_connected(upstream):
-                async with asyncio.timeout(_CONNECTS_WITHIN_S):
-                    await _writable(upstream)
-            async with asyncio.TaskGroup() as both:
-                both.create_task(_copy(client, upstream))
-                both.create_task(_copy(upstream, client))
-        except* OSError:
-            pass  # One end has refused or reset the connection, and closing notifies the other.
+            with suppress(BlockingIOError):
+                self._held.listener.sendmsg(
+                    [self.upstream.recv(_CHUNK_BYTES)], self._arrival, 0, self.state.peer
+                )
+        except OSError:
+            self.close()
+
+
+class _TcpClient:
+    """Copies both directions of a connection, and passes on the end of each."""
+
+    def __init__(self, held: _Held, client: socket.socket, upstream: socket.socket) -> None:
+        self.state = _Client(upstream.fileno(), client.fileno())
+        self._held = held
+        self._ends = client, upstream
+        self._sinks = {client: upstream, upstream: client}
+        """The directions that have not ended, by their sources."""
+        for end in self._ends:
+            end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if _is_connected(upstream):
+            self._begin()
+        else:
+            held.poller.watch(upstream, self._begin, EVENT_WRITE)
+            held.poller.call_later(self.close, _CONNECTS_WITHIN_S)
+
+    def close(self) -> None:
+        self._held.connections.remove(self)
+        self._held.poller.cancel(self.close)
+        for end in self._ends:
+            self._held.poller.close(end)
+
+    def _begin(self) -> None:
+        self._held.poller.cancel(self.close)
+        for end in self._ends:
+            self._held.poller.watch(end, self._copy)
+
+    def _copy(self) -> None:
+        awaited = dict.fromkeys(self._ends, 0)
+        try:
+            for source, sink in list(self._sinks.items()):
+                if (next_step := _copy_chunk(source, sink)) is None:
+                    del self._sinks[source]
+                else:
+                    awaited[next_step[0]] |= next_step[1]
+        except OSError:  # One end has refused or reset the connection, and closing notifies the other.
+            self._sinks.clear()
+        if not self._sinks:
+            self.close()
+            return
+        for end, events in awaited.items():
+            self._held.poller.watch(end, self._copy, events)
 
 
 def _is_connected(upstream: socket.socket) -> bool:
@@ -189,104 +229,100 @@ def _is_connected(upstream: socket.socket) -> bool:
     return False
 
 
-async def _copy(source: socket.socket, sink: socket.socket) -> None:
-    """Copy one direction of a connection, and pass on its end. Bytes stay in `source` until they are sent."""
-    source.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    while data := await _peek(source):
-        try:
-            source.recv(sink.send(data))
-        except BlockingIOError:
-            await _writable(sink)
-        await asyncio.sleep(0)  # No other call yields while data flows.
-    with suppress(OSError):  # The previous program has done it, and the other direction may still have data.
-        sink.shutdown(socket.SHUT_WR)
-
-
-async def _peek(source: socket.socket) -> bytes:
-    while True:
-        with suppress(BlockingIOError):
-            return source.recv(_CHUNK_BYTES, socket.MSG_PEEK)
-        await _readable(source)
-
-
-async def _readable(watched: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    await _ready(watched, loop.add_reader, loop.remove_reader)
-
-
-async def _writable(watched: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    await _ready(watched, loop.add_writer, loop.remove_writer)
-
-
-async def _ready(watched: socket.socket, add: Callable[..., None], remove: Callable[[int], bool]) -> None:
-    is_ready = asyncio.Event()
-    add(watched.fileno(), is_ready.set)
+def _copy_chunk(source: socket.socket, sink: socket.socket) -> tuple[socket.socket, int] | None:
+    """Return the socket and the event to wait for next; None at the source's end. Raises OSError."""
     try:
-        await is_ready.wait()
-    finally:
-        remove(watched.fileno())
+        data = source.recv(_CHUNK_BYTES, socket.MSG_PEEK)
+    except BlockingIOError:
+        return source, EVENT_READ
+    if not data:
+        with suppress(OSError):  # The previous program has done it, and the other direction may have data.
+            sink.shutdown(socket.SHUT_WR)
+        return None
+    try:
+        source.recv(sink.send(data))
+    except BlockingIOError:
+        return sink, EVENT_WRITE
+    return source, EVENT_READ
 
 
-def _reexec(control: socket.socket, held: dict[tuple[Any, ...], _Held]) -> None:
-    ports = [port.state() for port in held.values()]
+class _Relay:
+    """Answers the agent's requests, one connection at a time, until no port is held."""
 
-    def descriptors() -> Iterator[int]:
-        yield control.fileno()
-        for descriptor, _, clients in ports:
-            yield descriptor
-            yield from (client.upstream for client in clients)
-            yield from (client.connection for client in clients if client.connection is not None)
+    def __init__(self, control: socket.socket, inherited: str = "{}") -> None:
+        self._control = control
+        self._poller = Poller()
+        self._held: dict[tuple[Any, ...], _Held] = {}
+        if (ports := reexec.inherited_state()) is None:
+            ports = [(int(descriptor), fields, ()) for descriptor, fields in json.loads(inherited).items()]
+        for descriptor, fields, clients in ports:
+            held = _Held(self._poller, Port(*fields), reexec.inherited_socket(descriptor))
+            self._held[held.port[:3]] = held
+            for client in clients:
+                held.resume(_Client(*client))
 
-    reexec.reexec(ports, descriptors())
+    def run(self) -> None:
+        self._poller.on_signal(reexec.SIGNAL, self._reexec)
+        self._poller.watch(self._control, self._accept)
+        self._poller.call_later(self._listen_or_end, _FIRST_REQUEST_WITHIN_S)
+        while self._control.fileno() >= 0:
+            self._poller.poll()
 
+    def _listen_or_end(self) -> None:
+        if self._held:
+            self._poller.watch(self._control, self._accept)
+        else:
+            self._poller.close(self._control)
 
-async def _hold(held: dict[tuple[Any, ...], _Held], ports: list[Port]) -> list[int]:
-    """Hold these ports and no others; return an error number for each."""
-    for key in held.keys() - {port[:3] for port in ports}:
-        await held.pop(key).close()
-    errors = []
-    for port in ports:
+    def _accept(self) -> None:
+        self._poller.forget(self._control)
         try:
-            if port[:3] not in held:
-                held[port[:3]] = _Held(port)
-            held[port[:3]].port = port
-            errors.append(0)
-        except OSError as error:
-            errors.append(error.errno or -1)
-    return errors
+            agent, _ = self._control.accept()
+        except OSError:
+            self._poller.call_later(self._listen_or_end, _OUT_OF_FILES_S)
+            return
+        agent.settimeout(_ANSWER_READ_WITHIN_S)
+        self._poller.cancel(self._listen_or_end)
+        self._poller.watch(agent, partial(self._read_request, agent, bytearray()))
 
-
-async def serve(control: socket.socket, inherited: str = "{}") -> None:
-    """Answer requests, one connection each, until no port is held."""
-    held: dict[tuple[Any, ...], _Held] = {}
-    if (ports := reexec.inherited_state()) is None:
-        ports = [(int(descriptor), fields, ()) for descriptor, fields in json.loads(inherited).items()]
-    for descriptor, fields, clients in ports:
-        port = held[tuple(fields[:3])] = _Held(Port(*fields), reexec.inherited_socket(descriptor))
-        for client in clients:
-            port.resume(_Client(*client))
-    asyncio.get_running_loop().add_signal_handler(reexec.SIGNAL, _reexec, control, held)
-    control.setblocking(False)
-    timeout_s = None if held else _FIRST_REQUEST_WITHIN_S
-    while held or timeout_s is not None:
-        async with asyncio.timeout(timeout_s):
-            agent, _ = await asyncio.get_running_loop().sock_accept(control)
-        timeout_s = None
-        reader, writer = await asyncio.open_unix_connection(sock=agent, limit=LONGEST_LINE_BYTES)
+    def _read_request(self, agent: socket.socket, line: bytearray) -> None:
+        answer = b""
         with suppress(OSError, ValueError, TypeError):  # An agent that was killed changes nothing.
-            errors = await _hold(held, [Port(*each) for each in json.loads(await reader.readline())])
-            if not held:
-                control.close()  # Before the answer, so that the agent's next request starts a new process.
-            writer.write(json.dumps(errors).encode() + b"\n")
-            writer.close()
-            await writer.wait_closed()
-        writer.close()
+            line += (data := agent.recv(_CHUNK_BYTES))
+            if data and not data.endswith(b"\n") and len(line) < LONGEST_LINE_BYTES:
+                return
+            answer = json.dumps(self._hold([Port(*fields) for fields in json.loads(line)])).encode() + b"\n"
+        self._listen_or_end()  # Before the answer, so that the agent's next request starts a new process.
+        with suppress(OSError):
+            agent.sendall(answer)
+        self._poller.close(agent)
+
+    def _hold(self, ports: list[Port]) -> list[int]:
+        """Hold these ports and no others; return an error number for each."""
+        for key in self._held.keys() - {port[:3] for port in ports}:
+            self._held.pop(key).close()
+        errors = []
+        for port in ports:
+            try:
+                if port[:3] not in self._held:
+                    self._held[port[:3]] = _Held(self._poller, port)
+                self._held[port[:3]].port = port
+                errors.append(0)
+            except OSError as error:
+                errors.append(error.errno or -1)
+        return errors
+
+    def _reexec(self) -> None:
+        ports, descriptors = [], [self._control.fileno()]
+        for held in self._held.values():
+            clients = [client.state for client in held.clients]
+            ports.append((held.listener.fileno(), held.port, clients))
+            descriptors += (held.listener.fileno(), *(client.upstream for client in clients))
+            descriptors += (client.connection for client in clients if client.connection is not None)
+        reexec.reexec(ports, descriptors)
 
 
 if __name__ == "__main__":
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with suppress(TimeoutError):
-        asyncio.run(serve(socket.socket(fileno=int(sys.argv[1])), *sys.argv[2:]))
+    _Relay(reexec.inherited_socket(int(sys.argv[1])), *sys.argv[2:]).run()
