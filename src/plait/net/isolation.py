@@ -10,6 +10,7 @@ Source: ip-sysctl (Documentation/networking/ip-sysctl.rst of the kernel).
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 _SYSCTL = Path("/proc/sys/net")
@@ -20,8 +21,11 @@ SEALS = {"ipv4/conf/{}/rp_filter": "1", "ipv4/conf/{}/arp_ignore": "8", "ipv6/co
 
 def is_sealed(device: str) -> bool:
     """Whether a device has all settings that this kernel knows. Raises OSError."""
-    paths = {_SYSCTL / setting.format(device): value for setting, value in SEALS.items()}
-    return all(path.read_text().strip() == value for path, value in paths.items() if path.exists())
+    for setting, value in SEALS.items():
+        with suppress(FileNotFoundError):
+            if _read(f"{_SYSCTL}/{setting.format(device)}") != value.encode():
+                return False
+    return True
 
 
 def seal(devices: Iterable[str]) -> dict[str, str]:
@@ -44,14 +48,19 @@ def seal(devices: Iterable[str]) -> dict[str, str]:
     return open_devices
 
 
-def _set(path: str, value: bytes) -> None:
-    """Write a setting if it differs. Python's file objects would make five times as many system calls."""
+def _read(path: str) -> bytes:
+    """Python's file objects would make five times as many system calls."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if os.read(file, 16).strip() == value:
-            return
+        return os.read(file, 16).strip()
     finally:
         os.close(file)
+
+
+def _set(path: str, value: bytes) -> None:
+    """Write a setting if it differs."""
+    if _read(path) == value:
+        return
     file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
     try:
         os.write(file, value)

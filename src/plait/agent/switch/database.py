@@ -9,7 +9,9 @@ is the port's id, its UUID (`model/libvirt.py`), or its name: Nova writes the id
 
 import asyncio
 import dataclasses
+import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 import structlog
 
@@ -32,7 +34,7 @@ from plait.model.libvirt import port_in
 from plait.model.messages import Message
 from plait.model.view.records import Arrival, Attachment, Change, HostServices, Key, Uplinks
 from plait.net import endpoint_mtu
-from plait.net.isolation import seal
+from plait.net.isolation import is_sealed, seal
 from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
 from plait.net.vswitch.connection import Vswitch
@@ -436,6 +438,8 @@ class SwitchDatabase(Part):
         self._unsealed.update(request.device for request in fresh)
         await self._isolate_devices()
         led, failures = await self._substitute_devices(vswitch, await self._set_mtus(vswitch, fresh))
+        if self._is_userspace and self._access.is_local:
+            led = list(map(_with_index, led))
         failures += await vswitch.plug(led)
         for failure in failures:
             reason = f"device {failure.device}: {failure.reason}"
@@ -491,6 +495,9 @@ class SwitchDatabase(Part):
         devices, self._unsealed = self._unsealed, set()
         if not (devices and self._is_userspace and self._access.is_local):
             return
+        with suppress(OSError):  # Reading takes no lock of the kernel, and costs less than a thread.
+            if all(map(is_sealed, devices)):
+                return
         for device, reason in (await asyncio.to_thread(seal, devices)).items():
             log.error("device is not sealed, its endpoint may reach this host", device=device, reason=reason)
 
@@ -505,6 +512,13 @@ class SwitchDatabase(Part):
         if port is None or port.device is None:
             return None
         return PlugRequest(id, port.device, view.device_mtu_bytes(port), self._io)
+
+
+def _with_index(request: PlugRequest) -> PlugRequest:
+    try:
+        return dataclasses.replace(request, ifindex=socket.if_nametoindex(request.device))
+    except OSError:  # The device may appear later.
+        return request
 
 
 def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:

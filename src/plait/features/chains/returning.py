@@ -3,6 +3,7 @@
 The store is read once for each start of a container with several networks. No other can be a member.
 """
 
+import asyncio
 from collections import defaultdict
 
 import structlog
@@ -16,6 +17,7 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.faults import Fault, FaultKind
+from plait.model.view.records import Key
 from plait.retry import Retry
 from plait.store.api import Store, StoreError
 from plait.store.reads import readable
@@ -37,7 +39,15 @@ class ReturningMembers(Part):
     def __init__(self, engine: Engine, store: Store) -> None:
         self._engine = engine
         self._store = store
-        self._changed = engine.wakes_on("port", "network")
+        self._changed = asyncio.Event()
+        engine.on_dirty(self._on_dirty, "port", "network")
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        """A port without a container's name can't be a member, and must not wait for a look at all others."""
+        ports = [self._engine.view.get(Port, key.id) for key in dirty if key.kind == "port"]
+        has_network = any(key.kind == "network" for key in dirty)
+        if has_network or any(port is None or port.container_name for port in ports):
+            self._changed.set()
 
     async def run(self) -> None:
         await self._engine.gate.opened()

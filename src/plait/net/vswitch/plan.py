@@ -100,7 +100,7 @@ def plan_plug(index: SwitchIndex, bridge: str, requests: Sequence[PlugRequest]) 
             continue
         added.append(_endpoint_row(request, number))
         removed += _port_uuids(index.with_port_id(request.port_id, bridge))
-    rows, ports = new_ports(added)
+    rows, ports = new_ports(added, indexes={request.device: request.ifindex for request in requests})
     moved = moved_ports(uuid, added=ports, removed=removed)
     return PlugPlan((*corrections, *rows, *moved), tuple(failures))
 
@@ -269,11 +269,14 @@ def correction(row: dict[str, Any]) -> Operation:
 
 
 def new_ports(
-    interfaces: Sequence[dict[str, Any]], vlans: Mapping[str, int] | None = None
+    interfaces: Sequence[dict[str, Any]],
+    vlans: Mapping[str, int] | None = None,
+    *,
+    indexes: Mapping[str, int | None] | None = None,
 ) -> tuple[list[Operation], list[NamedUuid]]:
     """Rows for ports of one interface each, and the ports' names within the transaction.
 
-    `vlans`: those of access ports, by name.
+    `vlans`: those of access ports, by name. `indexes`: those of devices, see `plan_records`.
     """
     operations: list[Operation] = []
     for number, row in enumerate(interfaces):
@@ -281,7 +284,12 @@ def new_ports(
         port = {"name": row["name"], "interfaces": NamedUuid(f"interface{number}")}
         if vlans and row["name"] in vlans:
             port["tag"] = vlans[row["name"]]
-        operations.append(insert("Port", {**port, "external_ids": OWNED_IDS}, named=f"port{number}"))
+        recorded = (
+            {RECORDED_IFINDEX: str(indexes[row["name"]])} if indexes and indexes.get(row["name"]) else {}
+        )
+        operations.append(
+            insert("Port", {**port, "external_ids": {**OWNED_IDS, **recorded}}, named=f"port{number}")
+        )
     return operations, [NamedUuid(f"port{number}") for number in range(len(interfaces))]
 
 

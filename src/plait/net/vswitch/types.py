@@ -143,7 +143,8 @@ class BridgeInfo:
 class PlugRequest:
     """Device `device` of this host is to be port `port_id`. `mtu_bytes` None: the device's MTU stays.
 
-    `is_subport`: there is no device, but a pair of patch ports (`subports.py`).
+    `is_subport`: there is no device, but a pair of patch ports (`subports.py`). `ifindex`: the device's
+    index, if it is known. Otherwise the userspace datapath needs a second transaction to record it.
     """
 
     port_id: str
@@ -151,6 +152,7 @@ class PlugRequest:
     mtu_bytes: int | None = None
     io: PortIo = PortIo.PACKET
     is_subport: bool = False
+    ifindex: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

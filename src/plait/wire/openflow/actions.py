@@ -5,6 +5,7 @@ is to do nothing: no instruction at all. Instructions, connection tracking, lear
 own modules and are offered here too. Source: OpenFlow 1.4.0, 7.2.5; Nicira's extensions: ovs-actions(7).
 """
 
+from functools import lru_cache
 from struct import Struct
 from typing import Final, Literal
 
@@ -123,6 +124,7 @@ def group(number: int) -> bytes:
     return _NUMBER.pack(22, 8, number)
 
 
+@lru_cache(maxsize=1024)
 def set_field(name: str, value: int | bytes, mask: int | None = None) -> bytes:
     """Set a field, or the bits of it that `mask` names.
 
