@@ -14,6 +14,8 @@ class Closable(Protocol):
 
 T = TypeVar("T")
 C = TypeVar("C", bound=Closable)
+_EARLY_S = 1e-6
+"""A timer may fire early by the clock's resolution."""
 
 
 @asynccontextmanager
@@ -27,6 +29,8 @@ async def closed_after(opened: C) -> AsyncIterator[C]:
 
 async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
     """Return when `event` is set, or after `timeout_s`; None waits without a limit."""
+    if event.is_set():
+        return
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` may swallow a cancellation in Python 3.11.
             await event.wait()
@@ -35,6 +39,12 @@ async def wait_at_most(event: asyncio.Event, timeout_s: float | None) -> None:
 async def wait_until(event: asyncio.Event, deadline: float | None) -> None:
     """Return when `event` is set, or at `deadline` (`time.monotonic`); None waits without a limit."""
     await wait_at_most(event, None if deadline is None else max(0.0, deadline - monotonic()))
+
+
+async def next_tick(period_s: float) -> None:
+    """Sleep until the next multiple of `period_s`, so that periodic tasks share their wake-ups."""
+    now = asyncio.get_running_loop().time()
+    await asyncio.sleep(((now + _EARLY_S) // period_s + 1) * period_s - now)
 
 
 async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:

@@ -38,6 +38,7 @@ from plait.wire.ovsdb.replica import RowChange
 
 Severity = Literal["error", "warning"]
 Fix = Callable[[], Awaitable[object]]
+Listings = dict[tuple[str, ...], list[dict[str, Any]]]
 T = TypeVar("T")
 
 PATIENCE_S = 10.0
@@ -92,7 +93,7 @@ class Facts:
     `address`: the underlay address; with encryption the one outside of the mesh. `agent`: its status.
     `vswitchd`: its version. `living`: by the store, else by the state cache. `asked`: the hosts to probe, or
     none for all. `paths`: the results of the probes, once a check has asked for them. `may_send`:
-    whether checks may send packets.
+    whether checks may send packets. `listings`: the answers of `links`, by its arguments.
     """
 
     config: Config
@@ -106,6 +107,7 @@ class Facts:
     may_send: bool = False
     paths: list[ProbedPath] | None = None
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    listings: Listings = field(default_factory=dict)
 
     @property
     def is_switch_local(self) -> bool:
@@ -123,6 +125,12 @@ class Facts:
         left_out = {self.config.host, *(each.state.host.name for each in known if each.state.health is None)}
         names = (set(self.asked) or self.living.keys()) & self.living.keys() - left_out
         return [self.living[name] for name in sorted(names)]
+
+    async def links(self, *arguments: str) -> list[dict[str, Any]]:
+        """As `ip`, for a listing that changes only with this host's links."""
+        if not self.listings.get(arguments):
+            self.listings[arguments] = await ip(*arguments)
+        return self.listings[arguments]
 
     def need_cluster(self) -> Cluster:
         """Raises Skipped."""

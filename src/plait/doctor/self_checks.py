@@ -3,9 +3,11 @@
 Rule 1: they read no store, send no packet, and fix nothing.
 Rule 2: a finding is reported when two examinations in a row have it, because one may meet a change half done.
 Rule 3: an examination costs more with each port, and so the pause after it grows, too.
+Rule 4: links are listed again only after the kernel's notice of a change, because that takes processes.
 """
 
 import asyncio
+import socket
 from collections.abc import Callable
 
 from msgspec.structs import replace
@@ -15,10 +17,11 @@ from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
 from plait.agent.part import Part
 from plait.doctor.examination import findings_of
-from plait.doctor.facts import gather_local
+from plait.doctor.facts import Listings, gather_local
 from plait.doctor.faults import CHECKS_FAILED, OPTIONS_REFUSED
 from plait.model.entities import LiveHost, Port, Problem
 from plait.model.faults import Fault
+from plait.net import links
 
 CHECKS = (
     "kernel",
@@ -45,12 +48,20 @@ class SelfChecks(Part):
     def __init__(self, engine: Engine, load: Callable[[], Config]) -> None:
         self._engine = engine
         self._load = load
+        self._listings: Listings = {}
 
     async def run(self) -> None:
         """Run for ever."""
+        self._listings.clear()
+        with links.subscribe() as notices:
+            await self._repeat(notices)
+
+    async def _repeat(self, notices: socket.socket) -> None:
         faults, before = self._engine.faults, set[tuple[str, str]]()
         await asyncio.sleep(CONFIRM_S)  # The agent's start comes first.
         while True:
+            if _has_notices(notices):
+                self._listings.clear()
             found = [replace(faults.problem(fault), check=check) for check, fault in await self._examine()]
             rest_s = REST_S + REST_PER_PORT_S * self._engine.view.count(Port)
             faults.replace(_SOURCE, (each for each in found if _identity(each) in before))
@@ -66,8 +77,16 @@ class SelfChecks(Part):
             return [("options", OPTIONS_REFUSED.quoting(refusal, after="its options are invalid, "))]
         except Exception as error:  # A broken host may answer anything, and the agent has to go on.
             return [("options", CHECKS_FAILED(error=error))]
+        facts.listings = self._listings
         findings = await findings_of(CHECKS, facts)
         return [(check, finding.fault) for check, finding in findings if not finding.is_advice]
+
+
+def _has_notices(notices: socket.socket) -> bool:
+    try:
+        return bool(links.changed_names(notices))
+    except OSError:  # There were too many.
+        return True
 
 
 def _identity(problem: Problem) -> tuple[str, str]:

@@ -4,7 +4,6 @@ libvirt accepts only a UUID as the name of a port, so the port's id is the secon
 """
 
 import re
-from html import escape
 
 from plait.model.entities import Port
 
@@ -17,6 +16,8 @@ _WITHOUT_OFFLOADS = (
     "  <guest csum='off' tso4='off' tso6='off' ecn='off' ufo='off'/>",
     "</driver>",
 )
+_ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
+"""As `html.escape`, whose module would cost each agent half a megabyte."""
 
 
 def interface_id(port: str) -> str:
@@ -34,10 +35,10 @@ def interface_xml(port: Port, *, bridge: str, mtu_bytes: int | None, has_offload
     """Return the element. libvirt opens the port's tap if it has one, and else adds its own to `bridge`."""
     lines = [f"<mac address='{port.mac}'/>", "<model type='virtio'/>"]
     if port.device is not None:
-        lines.append(f"<target dev='{escape(port.device)}' managed='no'/>")
+        lines.append(f"<target dev='{port.device.translate(_ESCAPES)}' managed='no'/>")
     else:
         lines += (
-            f"<source bridge='{escape(bridge)}'/>",
+            f"<source bridge='{bridge.translate(_ESCAPES)}'/>",
             "<virtualport type='openvswitch'>",
             f"  <parameters interfaceid='{interface_id(port.id)}'/>",
             "</virtualport>",

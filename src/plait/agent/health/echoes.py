@@ -21,6 +21,7 @@ from plait.model.view.lens import Lens
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
+from plait.tasks import wait_at_most
 from plait.wire.tunnel_probe import ECHO_NUMBER, TunnelProbe, decode_probe, encode_echo, encode_probe
 
 ROUND_S = 0.05
@@ -40,31 +41,34 @@ class Echoes(Part):
         self.here = view.host
         self._view = view
         self._switch = switch
-        self._open_rounds: dict[object, set[str]] = {}
+        self._open_rounds: dict[asyncio.Event, set[str]] = {}
+        """The hosts that have yet to answer in each round, whose event is set when there is none."""
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.TUNNEL_PROBE: self._receive}
 
     def _receive(self, punted: Punted) -> None:
         if (echo := echo_in(punted.frame)) is not None:
-            for answered in self._open_rounds.values():
-                answered.add(echo.host)
+            for is_complete, silent in self._open_rounds.items():
+                silent.discard(echo.host)
+                if not silent:
+                    is_complete.set()
 
     async def round(self, hosts: Collection[LiveHost]) -> set[str] | None:
         """Return those of `hosts` that answer one echo; None without a switch."""
         if (switch := self._switch.connection) is None:
             return None
-        clock, this = asyncio.get_running_loop().time, object()
-        ends_at = clock() + ROUND_S
-        answered = self._open_rounds[this] = set()
+        clock, is_complete = asyncio.get_running_loop().time, asyncio.Event()
+        ends_at, names = clock() + ROUND_S, {host.name for host in hosts}
+        silent = self._open_rounds[is_complete] = set(names)
         try:
             with suppress(SwitchUnavailable, SwitchRefused):
                 await self._send_echoes(switch, hosts)
-                await asyncio.sleep(ends_at - clock())
-                return answered & {host.name for host in hosts}
+                await wait_at_most(is_complete, ends_at - clock())
+                return names - silent
             return None
         finally:
-            del self._open_rounds[this]
+            del self._open_rounds[is_complete]
 
     async def answers(self, host: LiveHost, *, rounds: int) -> bool:
         """Return whether a host answers in one of so many rounds; waits while this host has no switch."""

@@ -7,7 +7,6 @@ This host objects whenever another host reports it unreachable, so its lease dec
 reaches the store.
 """
 
-import asyncio
 from collections.abc import Callable, Set
 from functools import partial
 from math import ceil
@@ -23,6 +22,7 @@ from plait.model.reachability import PROBES_HOSTS, HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 from plait.reach.hosts import Outlast, SharedHosts, living_hosts, never_outlasts
 from plait.reach.opening import Plane
+from plait.tasks import next_tick
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver
@@ -122,7 +122,7 @@ class HostProbes(Part):
             is_urgent = answered is not None and self._silences.end_round(answered)
             self._report_silent_hosts()
             if not is_urgent:
-                await asyncio.sleep(REST_S)
+                await next_tick(ROUND_S + REST_S)
 
     def _report_silent_hosts(self) -> None:
         misses, denies = self._silences.missed, self._losses.missed_by(self._echoes.here)

@@ -30,6 +30,7 @@ from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.reach.opening import Inspect
+from plait.tasks import next_tick
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
@@ -84,7 +85,7 @@ class PathProbes(Part):
             await asyncio.sleep(ROUND_S)
             self._engine.faults.replace("paths", self._problems())
             if not self._probes.suspects or self._probes.suspects == self._probes.silent:
-                await asyncio.sleep(REST_S - ROUND_S)
+                await next_tick(REST_S)
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         self._plan = None
@@ -171,7 +172,7 @@ class UnheardHosts(Part):
             self._unheard.sent(known - alive - {view.host} if members else ())
             silent = sorted(self._unheard.silent)
             faults.replace("gossip", (faults.problem(self._fault, peer=host) for host in silent))
-            await asyncio.sleep(GOSSIP_ROUND_S)
+            await next_tick(GOSSIP_ROUND_S)
 
 
 class _Gateway(NamedTuple):
@@ -223,13 +224,14 @@ class GatewayProbes(Part):
             for gateway, probe in probes.items():
                 frame = encode_question(probe.sender, gateway.address, to_mac=macs.get(gateway))
                 await self._switch.put_out(frame, output(probe.uplink))
-            await asyncio.sleep(GATEWAY_ROUND_S)
+            if probes:
+                await asyncio.sleep(GATEWAY_ROUND_S)
             silent = self._probes.silent
             self._engine.faults.replace(
                 "gateways", (self._problem(gateway, probes[gateway]) for gateway in silent)
             )
             if self._probes.suspects == silent:
-                await asyncio.sleep(GATEWAY_REST_S - GATEWAY_ROUND_S)
+                await next_tick(GATEWAY_REST_S)
 
     def _wanted_probes(self) -> Iterator[tuple[_Gateway, _GatewayProbe]]:
         view = self._engine.view

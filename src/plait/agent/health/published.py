@@ -22,6 +22,7 @@ from plait.model.policy import Protocol
 from plait.model.view.records import Attachment
 from plait.net.listeners import SocketEnd, listeners_in
 from plait.protocols.unanswered_probes import UnansweredProbes
+from plait.tasks import next_tick
 
 START_S = 60.0
 ROUND_S = 2.0
@@ -54,7 +55,7 @@ class PublishedListeners(Part):
         await self._engine.gate.opened()
         while True:
             await self.check(asyncio.get_running_loop().time())
-            await asyncio.sleep(ROUND_S)
+            await next_tick(ROUND_S)
 
     async def check(self, now: float) -> None:
         """Read the listeners once. `now` is in monotonic seconds."""

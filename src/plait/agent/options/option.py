@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, dataclass, fields
 from enum import Enum
+from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
@@ -83,6 +84,7 @@ class Declared:
         return str(self.default).replace("{", "<").replace("}", ">")
 
 
+@cache
 def declared(config: type[Any]) -> tuple[Declared, ...]:
     """The options of a config class, in the order of declaration."""
     hints = get_type_hints(config, include_extras=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.doctor import faults
-from plait.doctor.facts import Facts, Finding, Results, ip
+from plait.doctor.facts import Facts, Finding, Results
 from plait.features.fastpath.bpf import veth
 from plait.intent.errors import counted, some
 from plait.net import links
@@ -41,8 +41,8 @@ async def endpoints(facts: Facts) -> Results:
     own = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     if all(own in namespace.name for namespace in NAMED.glob("*")):
         return  # Docker names no namespace, so its hosts save these processes at each self-check.
-    names = {each["nsid"]: each.get("name") for each in await ip("netns", "list-id")}
-    for link in await ip("link", "show", "type", "veth"):
+    names = {each["nsid"]: each.get("name") for each in await facts.links("netns", "list-id")}
+    for link in await facts.links("link", "show", "type", "veth"):
         if link["ifname"] in plugged | fast and (namespace := names.get(link.get("link_netnsid"))):
             takes_offloads = not is_userspace or link["ifname"] in fast
             with suppress(NoSuchNamespace, OSError):  # The endpoint has just left.

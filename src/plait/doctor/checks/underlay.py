@@ -45,7 +45,7 @@ async def underlay(facts: Facts) -> Results:
     yield f"{address} on {device}"
     if isinstance(facts.vswitchd, Exception):
         raise Skipped("ovs-vswitchd gives no answer")  # Its bridges are down without it.
-    links = {each["ifname"]: each for each in await ip("-details", "link", "show")}
+    links = {each["ifname"]: each for each in await facts.links("-details", "link", "show")}
     if device in links and "LOWER_UP" not in links[device]["flags"]:
         yield Finding(faults.UNDERLAY_DOWN(device=device))
     elif device in links and facts.may_send and (rival := await _rival(address, links[device], links)):

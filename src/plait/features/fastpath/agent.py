@@ -110,7 +110,8 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
         if self._is_wanted and self.links.programs is not None:
             self.takes_offloads = True
             self.wires.use(self.links.programs, underlay)
-            self.openings.programs = self.sizes.programs = self.links.programs
+            self.openings.use(self.links.programs)
+            self.sizes.use(self.links.programs)
 
     def use_uplinks(self, devices: Mapping[str, int]) -> None:
         self.wires.use_uplinks(devices)

@@ -29,7 +29,7 @@ _HOLDS_S = 8 * TICK_S
 
 
 class Openings(Part):
-    """Begins when `programs` is set. Packets sent behind the cutter reach them; see `Programs.opened`."""
+    """Begins with `use`. Packets sent behind the cutter reach them; see `Programs.opened`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -37,6 +37,10 @@ class Openings(Part):
         self._hindering: set[str] = set()
         self._have_changed = asyncio.Event()
         engine.on_dirty(self._on_dirty, "rule", "group", "observed")
+
+    def use(self, programs: Programs) -> None:
+        self.programs = programs
+        self._have_changed.set()
 
     def flows_changed(self) -> None:
         """Introduce all at once."""
@@ -60,7 +64,7 @@ class Openings(Part):
         """Run for ever."""
         try:
             while True:
-                await wait_at_most(self._have_changed, TICK_S)
+                await wait_at_most(self._have_changed, None if self.programs is None else TICK_S)
                 lasts_s = 0 if self._have_changed.is_set() else LASTS_S
                 self._have_changed.clear()
                 if self.programs is not None:

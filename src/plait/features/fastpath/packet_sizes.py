@@ -25,12 +25,17 @@ CALM_S = 2.0
 
 
 class PacketSizes(Part):
-    """The bytes that endpoints may put into one packet. It begins when `programs` is set."""
+    """The bytes that endpoints may put into one packet. It begins with `use`."""
 
     def __init__(self) -> None:
         self._limits: dict[int, int] = {}
         """By the index of their device; only of endpoints that have sent bulk past the switch."""
-        self.programs: Programs | None = None
+        self._programs: Programs | None = None
+        self._is_on = asyncio.Event()
+
+    def use(self, programs: Programs) -> None:
+        self._programs = programs
+        self._is_on.set()
 
     def limit(self, device: int) -> int:
         """Return the limit of the endpoint with this device."""
@@ -38,13 +43,12 @@ class PacketSizes(Part):
 
     async def run(self) -> None:
         """Run for ever."""
-        while True:
+        await self._is_on.wait()
+        while self._programs is not None:
             await asyncio.sleep(TICK_S)
-            if self.programs is None:
-                continue
             wanted = {
                 device: LARGE_BYTES if near_s > away_s + CALM_S else USUAL_BYTES
-                for device, near_s, away_s in self.programs.bulk()
+                for device, near_s, away_s in self._programs.bulk()
             }
             changed = wanted.items() - self._limits.items()
             self._limits = wanted

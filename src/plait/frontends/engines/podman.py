@@ -9,7 +9,6 @@ Source: github.com/containers/podman, libpod: sqlite_state.go, boltdb_state.go, 
 
 import fcntl
 import mmap
-import sqlite3
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
@@ -60,7 +59,7 @@ class PodmanLabels:
             stored = await to_its_end(lambda: _find_labels(folders, container))
             if stored is None:
                 problem = f"podman's database in {' or '.join(map(str, folders))} does not have it"
-        except (OSError, sqlite3.Error, bolt.CorruptDatabase, msgspec.DecodeError) as error:
+        except (OSError, bolt.CorruptDatabase, msgspec.DecodeError) as error:
             problem = str(error)
         self._report_problem(problem)
         if stored is None:
@@ -107,7 +106,7 @@ def _find_labels(folders: Iterable[Path], container: str) -> Mapping[str, str] |
 def labels_of(storage: Path, container: str) -> Mapping[str, str] | None:
     """Return the labels of a container (id); None if podman has no such container.
 
-    Raises OSError, sqlite3.Error, Damaged, DecodeError.
+    Raises OSError, Damaged, DecodeError.
     """
     for name, read in ((_SQLITE, _in_sqlite), (_BOLT, _in_bolt)):
         if (path := storage / name).exists() and (stored := read(path, container)) is not None:
@@ -116,8 +115,13 @@ def labels_of(storage: Path, container: str) -> Mapping[str, str] | None:
 
 
 def _in_sqlite(path: Path, container: str) -> str | bytes | None:
-    with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True)) as database:
-        row = database.execute("SELECT JSON FROM ContainerConfig WHERE ID = ?", (container,)).fetchone()
+    import sqlite3  # Here, because hosts without podman don't need it.
+
+    try:
+        with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True)) as database:
+            row = database.execute("SELECT JSON FROM ContainerConfig WHERE ID = ?", (container,)).fetchone()
+    except sqlite3.Error as error:
+        raise OSError(str(error)) from None
     return None if row is None else row[0]
 
 

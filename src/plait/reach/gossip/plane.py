@@ -51,6 +51,7 @@ from plait.reach.hosts import Living
 from plait.reach.records import PortEvent, Records
 from plait.reach.refusals import Refusals
 from plait.retry import Retry
+from plait.tasks import next_tick
 
 log = structlog.get_logger("plait.gossip")
 
@@ -199,7 +200,7 @@ class GossipReach:
         know = self.gossip.node.know
         silent_s: dict[str, float] = {}
         while True:
-            await asyncio.sleep(_CHECK_S)
+            await next_tick(_CHECK_S)
             silent = know.cards.logs.keys() - know.members.awake.keys() - {self.host}
             leased = [each for each in map(self.living.attended, silent) if each is not None]
             silent_s = {each.name: silent_s.get(each.name, 0) + _CHECK_S for each in leased}

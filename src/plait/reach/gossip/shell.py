@@ -134,9 +134,9 @@ class Gossip:
             self._wake_at(node.next_deadline())
 
     def _wake_at(self, deadline: float) -> None:
-        """An alarm that is too early costs less than one that is set anew for every packet."""
+        """Move the alarm also to a later time, or each answered ping would wake the process once more."""
         if self._alarm is not None:
-            if self._alarm.when() <= deadline:
+            if self._alarm.when() == deadline:
                 return
             self._alarm.cancel()
         self._alarm = asyncio.get_running_loop().call_at(deadline, self._wake)

@@ -78,15 +78,18 @@ class MeshGuards:
 
 
 def is_concerned(changes: socket.socket, digest: str, network: IPv4Network) -> bool:
-    """Read a notice of nftables or of routes; return whether it may be about a guard of this mesh."""
-    try:
-        notice = changes.recv(1 << 16)
-    except OSError:  # ENOBUFS: notices were lost.
-        return True
-    if changes.proto != socket.NETLINK_ROUTE:
-        return digest.encode() in notice
+    """Read the notices of nftables or of routes; return whether one may be about a guard of this mesh."""
     prefix = network.network_address.packed
-    return any(kind == _RTM_DELROUTE and prefix in body for kind, body in messages(notice))
+    while True:
+        try:
+            notice = changes.recv(1 << 16, socket.MSG_DONTWAIT)
+        except OSError as error:  # ENOBUFS: notices were lost.
+            return not isinstance(error, BlockingIOError)
+        if changes.proto != socket.NETLINK_ROUTE:
+            if digest.encode() in notice:
+                return True
+        elif any(kind == _RTM_DELROUTE and prefix in body for kind, body in messages(notice)):
+            return True
 
 
 async def set_switch_route(rundir: Path, path: MeshPath | None) -> None:
