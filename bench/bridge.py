@@ -27,8 +27,9 @@ from unittest.mock import patch
 
 import dns.message
 from tests.earlier import unpack
+from tests.lab.costs import BURST_COMMITS, commits, twenty_services
 from tests.lab.docker.conftest import create_network
-from tests.lab.docker.containers import WAIT, says
+from tests.lab.docker.containers import says
 from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 
 from frame.figures import at_most
@@ -53,13 +54,15 @@ GOALS = {
     "DNS, a repeated outside name": 1.2,
 }
 CROWD, CROWD_GOAL = 200, 1.3
+FIRST_CLUSTER = "b61fbb31"
+"""From this commit on, an earlier agent runs with today's options of a cluster."""
 SETTLES_S = 0.5
 """The agent's work after a command counts as the command's, and must not slow the other side."""
 
 
 class Comparison:
     def __init__(self, labs: dict[str, Lab], engines: dict[str, Engine], turns: int) -> None:
-        self.engines, self.count = engines, turns
+        self.lab, self.engines, self.count = labs[PLAIT], engines, turns
         self.record = Record("bridge")
         self._docker = f"Docker {engines[PLAIT].ask('GET', '/version')['Version']}"
         self.took_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
@@ -95,6 +98,7 @@ class Comparison:
             for who, values in (cpu_ms := self._cpu_ms[what]).items():
                 self.record.add(f"{what}, the agent's CPU", values, who=who)
                 if who != PLAIT:
+                    self.record.add(f"{what}, ratio", ratios(sides, who), at=who, unit="x")
                     self.record.add(f"{what}, the agent's CPU, ratio", ratios(cpu_ms, who), at=who, unit="x")
         self.took_ms.clear()
 
@@ -121,17 +125,15 @@ def run(sides: Comparison) -> None:
 
 
 def compose(sides: Comparison) -> None:
-    """20 services in two networks; four are in both, and publish a port."""
-    places: list[dict[str, list[str]]] = [{"networks": ["front"]}, {"networks": ["back"]}] * 8
-    places += [{"networks": ["front", "back"], "ports": [f"{port}:80"]} for port in range(8100, 8104)]
-    services = {f"s{number}": {"image": IMAGE, "command": WAIT, **at} for number, at in enumerate(places)}
+    counts = []
     for who, engine in sides.turns():
-        network = {"driver": "plait", "ipam": {"driver": "plait"}} if who != BRIDGE else {}
-        file = engine.host.directory / "compose.json"
-        file.write_text(json.dumps({"services": services, "networks": {"front": network, "back": network}}))
+        file, before = twenty_services(engine, on_plait=who != BRIDGE), commits(sides.lab)
         for command in (("up", "--detach"), ("restart", "-t0"), ("down", "-t0")):
             work = partial(engine.compose, f"--file={file}", *command, timeout_s=300)
             sides.measure(f"compose {command[0]}", who, work)
+            if (who, command[0]) == (PLAIT, "up"):
+                counts.append(commits(sides.lab) - before)
+    sides.record.add("compose up, commits", counts, unit="", goal=at_most(BURST_COMMITS))
 
 
 def names(sides: Comparison) -> None:
@@ -194,8 +196,11 @@ def two_hosts() -> Iterator[tuple[Lab, dict[str, Engine]]]:
 @contextmanager
 def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
     name = f"b{os.getpid()}-earlier"
+    is_cluster = not subprocess.call(["git", "merge-base", "--is-ancestor", FIRST_CLUSTER, commit])
     with (
-        Lab.up(name, hosts=1, provider=True, store="etcd", encryption=True, fast_path=False) as lab,
+        Lab.up(
+            name, hosts=1, provider=True, store="etcd", encryption=True, cluster=is_cluster, fast_path=False
+        ) as lab,
         dns_server(netns.RUN_NETNS / lab.provider.far),
     ):
         with patch.dict(os.environ, PYTHONPATH=str(unpack(commit, lab.directory))):

@@ -17,10 +17,12 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 
+from tests.lab.costs import wake_ups
+
 from frame import plan
 from frame.contender import Contender
 from frame.figures import at_most
-from frame.meters import cpu_s, memory_mb, pids, reads, switches, tcp_received_bytes, wait_calm
+from frame.meters import cpu_s, memory_mb, pids, reads, tcp_received_bytes, wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import missing, ovn
@@ -73,7 +75,7 @@ def interest(record: Record, contender: Plait) -> None:
         return (
             tcp_received_bytes(namespace, pid),
             reads(pid),
-            switches(pid),
+            wake_ups(pid),
             round(1000 * cpu_s(pid), 1),
         )
 

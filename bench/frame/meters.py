@@ -54,15 +54,6 @@ def reads(pid: int) -> int:
     return int(found[1])
 
 
-def switches(pid: int) -> int:
-    """How often threads of a process went to sleep: every wake-up for a message is one."""
-    total = 0
-    for task in os.listdir(f"/proc/{pid}/task"):
-        status = Path(f"/proc/{pid}/task/{task}/status").read_text()
-        total += int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
-    return total
-
-
 def tcp_received_bytes(namespace: str | None, pid: int) -> int:
     """Bytes that came over the TCP connections of a process in `namespace`; None: in that of the caller."""
     command = ["ss", "-tinpH", *([] if namespace is None else ["--net", namespace])]
