@@ -27,11 +27,16 @@ def unfiltered_note(port: Port) -> str:
     return f"container {name!r} is also on {networks}, where Plait neither sees nor filters its traffic"
 
 
+def is_sandbox(namespace: str) -> bool:
+    """Whether a path is that of a network namespace of a container of Docker's."""
+    return _SANDBOX.fullmatch(namespace) is not None
+
+
 def is_of_docker(port: Port) -> bool:
     """Whether a port is in a network namespace of Docker's, or still waits for its container."""
     if port.namespace is None:
         return port.name == port.id and ATTACHED_DEVICE.fullmatch(port.device or "") is not None
-    return _SANDBOX.fullmatch(port.namespace) is not None
+    return is_sandbox(port.namespace)
 
 
 def has_lasting_name(port: Port) -> bool:

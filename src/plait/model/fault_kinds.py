@@ -272,6 +272,14 @@ GATEWAY_SILENT = FaultKind(
 NO_DEFAULT_ROUTE = FaultKind(
     "container-no-route", "container {container!r} has no default route", "restart it", subject="{container}"
 )
+DNS_NOT_REDIRECTED = FaultKind(
+    "container-dns-not-redirected",
+    "Docker answers the DNS queries of container {container!r} before Plait, because they can't be "
+    "redirected ({error})",
+    "use Linux 5.13 or later with nftables, or run 'plait docker setup' for the names of other hosts",
+    is_warning=True,
+    subject="{container}",
+)
 NO_REMOTE_NAMES = FaultKind(
     "container-no-names",
     "container {container!r} finds no names of other hosts, {reason}",

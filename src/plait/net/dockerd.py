@@ -17,10 +17,17 @@ _STARTED_FIELD = 19
 
 
 class Dockerd(NamedTuple):
-    """`started_at` is in seconds since 1970."""
+    """`started_at` is in seconds since 1970. `process` is its folder in /proc."""
 
     arguments: list[str]
     started_at: float
+    process: Path = Path("/proc/self")
+
+    @property
+    def is_alive(self) -> bool:
+        with suppress(OSError):
+            return (self.process / "comm").read_bytes() == b"dockerd\n" and (self.process / "root").exists()
+        return False
 
     def values(self, flag: str) -> list[str]:
         """Return the values of a flag, in either spelling."""
@@ -32,16 +39,16 @@ class Dockerd(NamedTuple):
         return any(each.startswith("/var/snap/") for each in self.values("--config-file"))
 
 
-def running() -> Dockerd | None:
-    """Return the dockerd in this process's namespaces; None if none runs."""
+def running(shared: tuple[str, ...] = ("net", "pid")) -> Dockerd | None:
+    """Return the dockerd that shares these namespaces with this process; None if none runs."""
     for process in _processes():
         with suppress(OSError):
-            is_here = (process.joinpath(each).samefile(f"/proc/self/{each}") for each in ("ns/net", "ns/pid"))
+            is_here = ((process / "ns" / kind).samefile(f"/proc/self/ns/{kind}") for kind in shared)
             if (process / "comm").read_bytes() == b"dockerd\n" and all(is_here):
                 ticks = int((process / "stat").read_text().rpartition(")")[2].split()[_STARTED_FIELD])
                 age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (ticks + 1) / os.sysconf("SC_CLK_TCK")
                 arguments = (process / "cmdline").read_bytes().decode(errors="replace").split("\0")
-                return Dockerd(arguments, time.time() - age_s)
+                return Dockerd(arguments, time.time() - age_s, process)
     return None
 
 

@@ -49,6 +49,14 @@ def request_changes(requests: Sequence[Request]) -> dict[int, OSError]:
     return refusals
 
 
+def commit(kernel: socket.socket, batch: Sequence[Request]) -> None:
+    """Send a transaction of netfilter's, which the kernel answers only to refuse it. Raises OSError."""
+    kernel.send(b"".join(_message(*request) for request in batch))
+    with suppress(BlockingIOError):
+        code = -struct.unpack_from("=i", kernel.recv(4096, socket.MSG_DONTWAIT), _HEADER.size)[0]
+        raise OSError(code, os.strerror(code))
+
+
 def _message(kind: int, flags: int, body: bytes) -> bytes:
     return _HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 1, 0) + body
 

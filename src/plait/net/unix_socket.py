@@ -49,8 +49,8 @@ def sole_owner(path: Path) -> Iterator[None]:
 
 
 @contextmanager
-def bound_at(path: Path) -> Iterator[socket.socket]:
-    """A stream socket that is bound there; a leftover is replaced. Raises SocketUnusable."""
+def bound_at(path: Path, kind: int = socket.SOCK_STREAM) -> Iterator[socket.socket]:
+    """A socket that is bound there; a leftover is replaced. Raises SocketUnusable."""
     try:
         if not stat.S_ISSOCK(path.lstat().st_mode):
             raise SocketUnusable(
@@ -59,9 +59,7 @@ def bound_at(path: Path) -> Iterator[socket.socket]:
         path.unlink()
     except FileNotFoundError:
         pass
-    with socket.socket(
-        socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-    ) as bound:
+    with socket.socket(socket.AF_UNIX, kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC) as bound:
         before = os.umask(0o177)
         try:
             bound.bind(os.fspath(path))

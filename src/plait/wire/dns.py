@@ -53,6 +53,7 @@ class Type(IntEnum):
     NS = 2
     SOA = 6
     PTR = 12
+    MX = 15
     AAAA = 28
     SRV = 33
     OPT = 41

@@ -9,7 +9,6 @@ from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 
 from plait.frontends.docker.dns_servers import COMPONENT
 from plait.lab.engine import Engine
-from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
@@ -85,32 +84,15 @@ def test_a_container_whose_server_is_a_service_finds_other_hosts_names(
 
 
 @pytest.mark.slow
-def test_status_names_a_container_that_finds_no_names_of_other_hosts(
+def test_containers_with_ndots_or_a_server_on_loopback_find_other_hosts_names(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
     web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
-    server = "127.0.0.1"
-    start(h1, web, "postfix", "--dns", start(h1, web, "unbound"))
-    start(h1, web, "pihole", "--dns", server)
-    start(h1, web, "dotted", "--dns-option", "ndots:2")
-    start(h1, web, "searching", "--dns-option", "ndots:2", "--dns-search", "plait.internal")
-    wait_until(
-        lambda: "searching" in lab.host("h1").run(plait_command(), "port", "list"), "all are inspected"
-    )
-    assert problems(lab, "h1") == "ok"
     far = start(h2, web, "far")
-    wait_until(lambda: problems(lab, "h1").count("finds no names") == 2, "the status names both")
-    assert (
-        f"because it asks {server} first: start it with '--dns {LINK_LOCAL_V4} --dns {server}'"
-        in problems(lab, "h1")
-    )
-    assert "'dotted' finds no names of other hosts, because of its option ndots" in problems(lab, "h1")
-    wait_until(lambda: far in says(h1, "exec", "searching", "ping", "-c", "1", "far"), "the remedy works")
-    assert says(h1, "exec", "dotted", "ping", "-c", "1", "far") == ""
-    h1.docker("rm", "--force", "dotted")
-    wait_until(lambda: "dotted" not in problems(lab, "h1"), "it is forgotten with the container")
-    h2.docker("rm", "--force", "far")
-    wait_until(lambda: problems(lab, "h1") == "ok", "no other host has a name")
+    for name, option in (("pihole", "--dns=127.0.0.1"), ("dotted", "--dns-option=ndots:2")):
+        start(h1, web, name, option)
+        wait_until(lambda name=name: far in says(h1, "exec", name, "ping", "-c", "1", "far"), "it is found")
+    assert problems(lab, "h1") == "ok"
 
 
 @pytest.mark.slow
@@ -137,9 +119,7 @@ def test_names_of_other_hosts_are_found_in_a_network_of_ipv6_alone(
 
 
 @pytest.mark.slow
-def test_the_full_name_of_an_alias_has_the_addresses_of_all_hosts(
-    engines: Engines, network: MakeNetwork
-) -> None:
+def test_an_alias_has_the_addresses_of_all_hosts(engines: Engines, network: MakeNetwork) -> None:
     web, h1, h2 = network(), engines["h1"], engines["h2"]
     here = start(h1, web, "es1", "--network-alias", "es")
     everywhere = {here, *(start(h2, web, name, "--network-alias", "es") for name in ("es2", "es3"))}
@@ -148,4 +128,4 @@ def test_the_full_name_of_an_alias_has_the_addresses_of_all_hosts(
         for name in ("es.plait.internal", f"es.{web}.plait.internal"):
             wait_until(lambda at=(engine, container, name): found(*at) == everywhere, f"{name} has all")
     wait_until(lambda: found(engines["h3"], "client", "es") == everywhere, "a host without one has all")
-    assert found(h1, "es1", "es") == {here}, "Docker answers first"
+    assert found(h1, "es1", "es") == everywhere

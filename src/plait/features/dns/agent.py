@@ -22,6 +22,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.hooks import NameHooks
+from plait.features.dns.interception import remove_guards
 from plait.features.dns.launcher import socket_of
 from plait.features.dns.lookups import NameLookups
 from plait.features.dns.outputs import Outputs
@@ -49,6 +50,8 @@ class Dns(Part):
         engine, config = driver.engine, driver.config
         ask = NameLookups(engine, inquiries).answer
         self.hooks = NameHooks()
+        self._engine = engine
+        self._is_local = driver.rundir is not None
         self._socket = socket_of(config)
         self.resolver: ResolverSupervisor | InProcessResolver | None = None
         if driver.rundir is None:
@@ -69,10 +72,14 @@ class Dns(Part):
         """End the resolver that an agent with other options may have left behind."""
         if self.resolver is None:
             await end_resolver(self._socket)
+            await self._engine.gate.opened()
+            await remove_guards(self._engine.view)
 
     async def leave(self, *, for_good: bool) -> None:
         if for_good:
             await end_resolver(self._socket)
+        if for_good and self._is_local:
+            await remove_guards(self._engine.view)
 
     def additions(self) -> Mapping[str, Addition]:
         return {"status": self._add_counters}

@@ -8,8 +8,10 @@ from plait.apps import balance
 from plait.apps.security_groups import logs
 from plait.features.dns.resolver.entries import (
     CLIENT,
+    CONTAINER,
     ENDPOINT,
     NETWORK,
+    SANDBOX,
     SERVICE,
     Client,
     Entry,
@@ -19,10 +21,12 @@ from plait.features.dns.resolver.entries import (
     NamedNetwork,
     NamedService,
     Restriction,
+    Sandbox,
 )
+from plait.model.container_dns import ContainerDns
 from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
-from plait.model.docker import is_of_docker
+from plait.model.docker import is_of_docker, is_sandbox
 from plait.model.entities import Network, OtherNames, Port
 from plait.model.policy import Action, Group, Rule
 from plait.model.services import Backend, Service
@@ -31,6 +35,7 @@ from plait.model.view.autoconfiguration import named
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key, KeyKind
+from plait.model.view.view import View
 
 PORTION = 200
 """Entries worked out in one turn: some milliseconds."""
@@ -41,6 +46,8 @@ KIND_OF: Mapping[KeyKind, str] = {
     "station": ENDPOINT,
     "service": SERVICE,
     "ofport": CLIENT,
+    "container": CONTAINER,
+    "ports of namespace": SANDBOX,
 }
 """By the kind of a key of the view: the kind of the entry that is made of it."""
 _SOURCE_KINDS = {kind: source for source, kind in KIND_OF.items()}
@@ -53,6 +60,7 @@ class EntryFeed:
         self._engine = engine
         self._on_stale = on_stale
         self._entries: dict[EntryKey, Entry] = {}
+        self.sandboxes: dict[str, Sandbox] = {}
         self._readers: Readers[EntryKey] = Readers()
         self._stale: dict[EntryKey, None] = {}
         engine.on_dirty(self._on_dirty)
@@ -61,6 +69,8 @@ class EntryFeed:
         """Derive all entries again."""
         view = self._engine.view
         self._stale.update(dict.fromkeys(EntryKey(CLIENT, ofport) for ofport in view.sets("ofport")))
+        self._stale.update(dict.fromkeys(EntryKey(CONTAINER, known.id) for known in view.all(ContainerDns)))
+        self._stale.update(dict.fromkeys(EntryKey(SANDBOX, path) for path in sandboxes_in(view)))
         self._on_dirty(list(view.owners()))
 
     def everything(self) -> list[EntryChange]:
@@ -87,6 +97,10 @@ class EntryFeed:
                     del self._entries[key]
                 else:
                     self._entries[key] = entry
+            if isinstance(entry, Sandbox):
+                self.sandboxes[key.id] = entry
+            elif key.kind == SANDBOX:
+                self.sandboxes.pop(key.id, None)
         return different
 
     def _on_dirty(self, dirty: Collection[Key]) -> None:
@@ -112,6 +126,41 @@ def key_of(key: Key) -> EntryKey | None:
 def source_of(key: EntryKey) -> Key:
     """Return the key of the view that an entry is made of; the inverse of `key_of`."""
     return Key(_SOURCE_KINDS[key.kind], key.id)
+
+
+def sandboxes_in(view: View) -> set[str]:
+    """Return the paths of the network namespaces of Docker's containers that have a port on this host."""
+    return set(filter(is_sandbox, view.sets("ports of namespace")))
+
+
+def _sandbox(lens: Lens, path: str) -> Sandbox | None:
+    ports = [port for port in lens.members("ports of namespace", path).values() if isinstance(port, Port)]
+    if not ports or not is_sandbox(path):
+        return None
+    inspections = lens.members("containers of namespace", path).values()
+    container = next(
+        (each for each in inspections if isinstance(each, ContainerDns)), ContainerDns("", path, ())
+    )
+    networks = {port.network: network for port in ports if (network := lens.network(port.network))}
+    egress = {id: _egress(lens, network) for id, network in networks.items()}
+    ports.sort(key=lambda port: (egress.get(port.network, Egress.INTERNAL), port.is_secondary, port.id))
+    endpoints = filter(None, (lens.endpoint(port.id) for port in ports))
+    ofport = next((endpoint.ofport for endpoint in endpoints if endpoint.ofport), 0)
+    if (client := _client(lens, str(ofport))) is not None:
+        is_restricted = client.restriction is not None
+    else:
+        groups = [lens.group(id) for port in ports for id in port.groups]
+        is_restricted = None in groups or _restriction(lens, list(filter(None, groups))) is not None
+    foreign = [joined for joined in container.networks if not joined.network]
+    searched = (joined.network for joined in container.networks if joined.network in networks)
+    return Sandbox(
+        ofport=ofport,
+        networks=tuple(dict.fromkeys((*searched, *(port.network for port in ports)))),
+        joined=container.networks,
+        upstream=container.upstream,
+        is_internal={*egress.values()} <= {Egress.INTERNAL} and all(joined.is_internal for joined in foreign),
+        is_restricted=is_restricted,
+    )
 
 
 def _client(lens: Lens, ofport: str) -> Client | None:
@@ -197,7 +246,7 @@ def _endpoint(lens: Lens, id: str) -> NamedEndpoint | None:
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.names:
         return None
-    return NamedEndpoint(endpoint.network, endpoint.names, named(endpoint))
+    return NamedEndpoint(endpoint.network, endpoint.names, named(endpoint), endpoint.host or lens.here_is())
 
 
 def _service(lens: Lens, id: str) -> NamedService | None:
@@ -230,6 +279,8 @@ def _is_living(lens: Lens, service: Service, backend: Backend) -> bool:
 
 _MAKERS: Mapping[str, Callable[[Lens, str], Entry | None]] = {
     CLIENT: _client,
+    CONTAINER: lambda lens, id: lens.get(ContainerDns, id),
+    SANDBOX: _sandbox,
     NETWORK: _network,
     ENDPOINT: _endpoint,
     SERVICE: _service,

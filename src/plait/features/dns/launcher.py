@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 
+from plait.features.dns.paths import pid_file_of
 from plait.net import reexec
 from plait.net.process_id import ProcessId
 from plait.net.threads import to_its_end
@@ -108,11 +109,6 @@ class ResolverLauncher:
 def socket_of(config: "Config") -> Path:
     """Return the path of the resolver's socket, which is beside the agent's own."""
     return config.socket.with_name(f"{config.socket.stem}.resolver.sock")
-
-
-def pid_file_of(socket: Path) -> Path:
-    """Return the file in which a socket's resolver writes its pid and start time."""
-    return socket.with_name(socket.name + ".pid")
 
 
 async def end_process(socket: Path, within_s: float = ENDS_WITHIN_S) -> None:

@@ -11,6 +11,7 @@ import socket
 from collections.abc import Callable
 from time import monotonic
 
+from plait.features.dns.resolver.first_answers import AskDocker
 from plait.features.dns.resolver.forwarding import GIVEN_UP_AFTER_S
 from plait.features.dns.resolver.protocol import ToAgent
 from plait.features.dns.resolver.resolver import Resolver
@@ -27,6 +28,7 @@ class Outputs:
         self._resolver = resolver
         self._to_agent = to_agent
         self._reply = reply
+        self.ask_docker: Callable[[AskDocker], None] = lambda asked: None
         self._forwarding = resolver.forwarding
         self._sockets: dict[int, socket.socket] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -52,6 +54,8 @@ class Outputs:
                     self._close(attempt)
                 case Reply(token, data):
                     self._reply(token, data)
+        for asked in self._resolver.first.take_output():
+            self.ask_docker(asked)
         due = self._resolver.next_deadline()
         if due < self._due:
             self._cancel_timer()

@@ -31,8 +31,8 @@ import structlog
 
 from plait import __version__
 from plait.agent import log as logging
-from plait.features.dns.launcher import pid_file_of
 from plait.features.dns.outputs import Outputs
+from plait.features.dns.paths import handover_socket_of, pid_file_of
 from plait.features.dns.resolver.entries import EntryChange
 from plait.features.dns.resolver.held_queries import LookupResult
 from plait.features.dns.resolver.outside_answers import OpenResult
@@ -50,8 +50,11 @@ from plait.features.dns.resolver.protocol import (
     encode,
 )
 from plait.features.dns.resolver.resolver import Resolver, Settings
+from plait.features.dns.resolver.sandboxes import Origin
+from plait.features.dns.sandbox_servers import SandboxServers
 from plait.features.dns.servers import TcpServer, UdpServer, open_tcp, open_udp, reply
 from plait.flows.alias import DNS_ANSWERS_PORT
+from plait.model.container_dns import Upstream
 from plait.net import namespaces, reexec
 from plait.net.process_id import ProcessId
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
@@ -71,12 +74,16 @@ _READ_BYTES = 1 << 18
 
 
 class _Sockets(NamedTuple):
-    """The socket for the agent, those for queries, and the inode of the namespace that has the latter."""
+    """The socket for the agent, those for queries, and the inode of the namespace that has the latter.
+
+    `sandboxes`: inherited descriptors that are not served yet.
+    """
 
     control: socket.socket
     udp: list[socket.socket]
     tcp: list[socket.socket]
     namespace: int
+    sandboxes: list[tuple[Origin, list[int]]]
 
 
 @click.command(hidden=True)
@@ -104,32 +111,38 @@ def resolver(namespace: str, path: Path, log_level: str, log_format: str) -> Non
             else:
                 control = stack.enter_context(bound_at(path))
                 udp, tcp = namespaces.inside(namespace, _open)
-                sockets = _Sockets(control, udp, tcp, os.stat(namespaces.NAMED / namespace).st_ino)
+                sockets = _Sockets(control, udp, tcp, os.stat(namespaces.NAMED / namespace).st_ino, [])
+            handover = stack.enter_context(bound_at(handover_socket_of(path), socket.SOCK_SEQPACKET))
+            handover.listen()
             if not drop_capabilities():
                 log.warning("resolver keeps its capabilities, which it has no use for", namespace=namespace)
-            asyncio.run(_run(namespace, path, sockets))
+            asyncio.run(_run(namespace, path, sockets, handover))
     except (OSError, SocketUnusable) as error:
         log.error("resolver can't run", reason=str(error), namespace=namespace)
         raise SystemExit(1) from None
 
 
-async def _run(namespace: str, path: Path, sockets: _Sockets) -> None:
+async def _run(namespace: str, path: Path, sockets: _Sockets, handover: socket.socket) -> None:
     async def serve() -> None:
         await agent_link.has_names.wait()
         for opened in udp:
             udp_server.serve(opened)
-        await asyncio.gather(*map(tcp_server.serve, tcp), return_exceptions=True)
+        while inherited:
+            sandboxes.add(*inherited.pop())
+        await asyncio.gather(*map(tcp_server.serve, tcp), sandboxes.listen(handover), return_exceptions=True)
 
-    control, udp, tcp, inode = sockets
+    control, udp, tcp, inode, inherited = sockets
     core = Resolver(SystemRandom().getrandbits)
     outputs = Outputs(core, reply, lambda message: agent_link.send(message))
     agent_link: AgentLink = AgentLink(core, Hello(__version__, os.getpid(), inode, FORMAT), outputs.turn)
     udp_server, tcp_server = UdpServer(core, outputs.turn), TcpServer(core, outputs.turn)
+    sandboxes = SandboxServers(core.first, outputs.turn)
+    outputs.ask_docker = sandboxes.ask_docker
     outputs.tick()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, agent_link.ended.set)
-    loop.add_signal_handler(reexec.SIGNAL, _reexec, sockets)
+    loop.add_signal_handler(reexec.SIGNAL, _reexec, sockets, sandboxes)
     pid_file = pid_file_of(path)
     ProcessId.of_child(os.getpid()).write(pid_file)
     try:
@@ -147,19 +160,22 @@ async def _run(namespace: str, path: Path, sockets: _Sockets) -> None:
             pid_file.unlink()
 
 
-def _reexec(sockets: _Sockets) -> None:
+def _reexec(sockets: _Sockets, servers: SandboxServers) -> None:
     log.info("resolver runs its program again")
     control = sockets.control.fileno()
     udp, tcp = ([opened.fileno() for opened in kind] for kind in (sockets.udp, sockets.tcp))
-    reexec.reexec([control, udp, tcp, sockets.namespace], [control, *udp, *tcp])
+    sandboxes = [*sockets.sandboxes, *servers.descriptors()]
+    inside = [descriptor for _, descriptors in sandboxes for descriptor in descriptors]
+    reexec.reexec([control, udp, tcp, sockets.namespace, *sandboxes], [control, *udp, *tcp, *inside])
 
 
 def _inherited_sockets() -> _Sockets | None:
     if (state := reexec.inherited_state()) is None:
         return None
-    control, udp, tcp, namespace = state
+    control, udp, tcp, namespace, *others = state
+    sandboxes = [(Origin(path, Upstream(default)), descriptors) for (path, default), descriptors in others]
     adopt = reexec.inherited_socket
-    return _Sockets(adopt(control), [*map(adopt, udp)], [*map(adopt, tcp)], namespace)
+    return _Sockets(adopt(control), [*map(adopt, udp)], [*map(adopt, tcp)], namespace, sandboxes)
 
 
 def _open() -> tuple[list[socket.socket], list[socket.socket]]:

@@ -12,10 +12,12 @@ import asyncio
 import socket
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from time import monotonic
 from typing import Any, cast
 
-from plait.features.dns.resolver.resolver import LATER, OUTSIDERS, Resolver
+from plait.features.dns.resolver.held_queries import LATER, Later
+from plait.features.dns.resolver.resolver import OUTSIDERS, Resolver
 from plait.flows.alias import OUTSIDERS_ALIAS, port_of
 from plait.wire.dns import PORT
 
@@ -164,35 +166,44 @@ class TcpServer:
             writer.transport.abort()
             return
         self._of_client[client] += 1
-        connection = Connection(reader, writer)
         try:
-            await self._answer_all(client, connection)
-        except (OSError, TimeoutError):
-            pass  # The client has disconnected or timed out.
-        except asyncio.CancelledError:
-            pass  # The resolver ends; asyncio logs a cancelled handler as an error.
+            await converse(reader, writer, partial(self._resolver.ask, client), self._on_turn)
         finally:
             self._of_client[client] -= 1
             if not self._of_client[client]:
                 del self._of_client[client]
-            # Not `close`, which would wait for ever for a client that reads nothing.
-            writer.transport.abort()
 
     def _admits(self, client: int) -> bool:
         return self._of_client[client] < MAX_OF_CLIENT and self._of_client.total() < MAX_CONNECTIONS
 
-    async def _answer_all(self, client: int, connection: Connection) -> None:
+
+async def converse(
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    ask: Callable[..., bytes | Later | None],
+    on_turn: Callable[[], None],
+) -> None:
+    """Answer the queries of a connection, and close it. `ask`: `Resolver.ask` with its client."""
+    connection = Connection(reader, writer)
+    try:
         while (data := await _question(connection)) is not None:
-            answer = self._resolver.ask(client, data, token=connection, now=monotonic(), by_tcp=True)
+            answer = ask(data, token=connection, now=monotonic(), by_tcp=True)
             if answer is None:
                 connection.room.release()
                 break  # Close the connection after a message that deserves no answer: no resolver sends it.
             if answer is not LATER:
                 connection.answer(answer)
-            self._on_turn()
+            on_turn()
             async with asyncio.timeout(IDLE_S):
-                await connection.writer.drain()
+                await writer.drain()
         await _finished(connection)
+    except (OSError, TimeoutError):
+        pass  # The client has disconnected or timed out.
+    except asyncio.CancelledError:
+        pass  # The resolver ends; asyncio logs a cancelled handler as an error.
+    finally:
+        # Not `close`, which would wait for ever for a client that reads nothing.
+        writer.transport.abort()
 
 
 async def _question(connection: Connection) -> bytes | None:

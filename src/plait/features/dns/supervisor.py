@@ -23,7 +23,10 @@ from plait.agent.faults import STARTING
 from plait.agent.part import CachePart
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.hooks import NameHooks
+from plait.features.dns.interception import Interception
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
+from plait.features.dns.paths import handover_socket_of
+from plait.features.dns.resolver.entries import SANDBOX
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
 from plait.features.dns.resolver.outside_answers import NameEvent, OpenAddresses
 from plait.features.dns.resolver.protocol import (
@@ -84,6 +87,7 @@ class ResolverSupervisor(CachePart):
         self._hooks = hooks or NameHooks()
         self._hooks.on_watch = self._wake.set
         self._entries = EntryFeed(engine, self._wake.set)
+        self._interception = Interception(engine, handover_socket_of(socket), self._entries.sandboxes)
         self._writer: asyncio.StreamWriter | None = None
         """The connection to a resolver that has got all entries."""
         self.report = Report()
@@ -151,7 +155,10 @@ class ResolverSupervisor(CachePart):
         self._writer = writer
         self._engine.components.set(COMPONENT, "ok")
         await until_one_ends(
-            self._send_changes(writer, hello), self._receive(reader, decoder), self._answer_all(writer)
+            self._send_changes(writer, hello),
+            self._receive(reader, decoder),
+            self._answer_all(writer),
+            self._interception.serve(),
         )
 
     def _mismatch(self, hello: Hello) -> str | None:
@@ -195,6 +202,8 @@ class ResolverSupervisor(CachePart):
         while self._entries.is_stale:
             if changes := self._entries.changes():
                 writer.write(encode(Changes(tuple(changes))))
+                if any(change.kind == SANDBOX for change in changes):
+                    self._interception.entries_changed()
                 await writer.drain()
             await asyncio.sleep(0)
 

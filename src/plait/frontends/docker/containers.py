@@ -87,7 +87,7 @@ class ContainerFollower:
         self._queue = attachments.containers.queue
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
         self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler)
-        self._dns_servers = DnsServers(site)
+        self._dns_servers = DnsServers(site, networks, self._engine)
         self.guard = PlacementGuard(site, self._engine, self._queue)
         self.guard.on_change = self._judge_again
         self._running: dict[str, Container] = {}
@@ -220,6 +220,7 @@ class ContainerFollower:
         listed = await self._engine.containers()
         self._titles = {container.id: container.title for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
+        self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in {*self._titles, *recorded, *self._running, *self._guests, *self._refused.losses}:
@@ -287,6 +288,7 @@ class ContainerFollower:
             self._starting.note(container)
         else:
             self._starting.forget(id)
+        await self._dns_servers.note(id, container)
         await self._note_guest(id, container)
         if container is None or container.owner is not None or not container.state.running:
             self._reconciler.forget(id)
@@ -310,7 +312,7 @@ class ContainerFollower:
             await self._reconciler.put(record)
         ports = filter(None, (self._site.own.records.port(endpoint.port) for endpoint in record.endpoints))
         with suppress(NotFound):
-            await self._dns_servers.follow(container.title, container.dns, list(ports))
+            await self._dns_servers.follow(container, list(ports))
         if described or not await self._describer.is_outside(container):
             return [text if isinstance(text, Fault) else problem_of(member, text) for text in described]
         return [

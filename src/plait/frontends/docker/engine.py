@@ -16,7 +16,6 @@ import msgspec
 
 from plait.agent.frontend import Ask, Site
 from plait.frontends.docker.activation import EngineSocket
-from plait.frontends.docker.dns_servers import DnsSettings
 from plait.frontends.docker.protocol import INTERFACE_NAME, PortBinding
 from plait.frontends.engines.labels import is_ours
 from plait.frontends.http import HttpError, whole
@@ -48,6 +47,9 @@ class EndpointSettings(_EngineObject, frozen=True, kw_only=True):
     mac_address: str
     aliases: list[str] | None = None
     dns_names: list[str] | None = msgspec.field(name="DNSNames", default=None)
+    links: list[str] | None = None
+    address: str = msgspec.field(name="IPAddress", default="")
+    address_v6: str = msgspec.field(name="GlobalIPv6Address", default="")
     gateway: str = ""
     gateway_v6: str = msgspec.field(name="IPv6Gateway", default="")
     gw_priority: int = 0
@@ -151,13 +153,6 @@ class Container(_EngineObject, frozen=True, kw_only=True):
         return self.host_config.network_mode or None
 
     @property
-    def dns(self) -> DnsSettings:
-        config = self.host_config
-        return DnsSettings(
-            servers=config.dns or (), options=config.dns_options or (), search=config.dns_search or ()
-        )
-
-    @property
     def restarts(self) -> bool:
         """Whether Docker is to start it by itself."""
         return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
@@ -249,6 +244,7 @@ class ListedNetwork(_ListedObject, frozen=True, kw_only=True):
     name: str
     labels: dict[str, str] | None = None
     internal: bool = False
+    scope: str = ""
 
 
 class _ServiceSpec(_EngineObject, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from plait.model.collectors import Collector
+from plait.model.container_dns import ContainerDns
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
@@ -242,6 +243,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     DirectHere: ViewKind("direct here", "direct", is_own=True),
     RoutedSubnet: ViewKind("routed subnet", "routed-subnet", is_own=True),
     Throttle: ViewKind("restraint", "restraint", is_own=True),
+    ContainerDns: ViewKind("container", "container-dns", _by("containers of namespace", "namespace")),
     OnDemandNetwork: ViewKind("asking", "asking", _of_asking),
     Arrival: ViewKind("arrival", sets=lambda _: (Key("arrivals", ""),)),
     Observed: ViewKind("observed"),

@@ -83,6 +83,8 @@ _CoreKey = Literal[
     "ports by name",
     "ports of group",
     "ports of namespace",
+    "container",
+    "containers of namespace",
     "ports of network",
     "prefix",
     "publications",

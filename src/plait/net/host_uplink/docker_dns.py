@@ -23,8 +23,10 @@ from typing import Literal
 import msgspec
 
 from plait.model import formats
+from plait.model.container_dns import Upstream
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import host_dns
+from plait.net.dockerd import Dockerd
 
 DAEMON_JSON = Path("/etc/docker/daemon.json")
 
@@ -107,6 +109,20 @@ def chosen_servers(file: Path = DAEMON_JSON) -> tuple[str, ...]:
         return tuple(record.in_order(listed))
     # Early versions kept no record of their copies, which may be stale by now.
     return () if LINK_LOCAL_V4 in listed else tuple(listed)
+
+
+def upstream_of(daemon: Dockerd) -> Upstream:
+    """Return the servers of a dockerd's containers. It has read its configuration only at its start."""
+    file = Path(f"{daemon.process}/root/{next(iter(daemon.values('--config-file')), DAEMON_JSON)}")
+    if not (servers := daemon.values("--dns") or _listed(_text(file))):
+        return Upstream.HOST
+    with suppress(OSError):
+        written = record_file(file) if record_file(file).exists() else file
+        if servers[0] in RESOLVERS and (
+            daemon.values("--dns") or written.stat().st_mtime <= daemon.started_at
+        ):
+            return Upstream.PLAIT
+    return Upstream.DAEMON
 
 
 def _text(file: Path) -> str:

@@ -80,8 +80,8 @@ def test_the_resolver_gets_all_entries(fed: Feed) -> None:
     assert fed.entries == {
         EntryKey("client", "7"): Client("n", port="p"),
         EntryKey("network", "n"): NamedNetwork("blue", "default", (("10.0.0.0/24", None),)),
-        EntryKey("endpoint", "p"): NamedEndpoint("n", ("web", "www"), ("10.0.0.2",)),
-        EntryKey("endpoint", "r"): NamedEndpoint("n", ("db",), ("10.0.0.3",)),
+        EntryKey("endpoint", "p"): NamedEndpoint("n", ("web", "www"), ("10.0.0.2",), "h1"),
+        EntryKey("endpoint", "r"): NamedEndpoint("n", ("db",), ("10.0.0.3",), "h2"),
         EntryKey("service", "s"): NamedService(
             "n", ("shop",), ("10.0.0.100",), ("10.0.0.2", "10.0.0.3"), (("tcp", 80, "http"),)
         ),
@@ -97,7 +97,7 @@ def test_names_get_no_change_when_a_record_does_not_concern_them(fed: Feed) -> N
 
 def test_the_resolver_gets_a_change_of_a_name_alone(fed: Feed) -> None:
     fed.change(Endpoint, "r", remote(names=("db", "sql")))
-    assert fed.entries[EntryKey("endpoint", "r")] == NamedEndpoint("n", ("db", "sql"), ("10.0.0.3",))
+    assert fed.entries[EntryKey("endpoint", "r")] == NamedEndpoint("n", ("db", "sql"), ("10.0.0.3",), "h2")
 
 
 def test_names_go_with_their_endpoint_and_stay_while_its_host_is_only_suspected(fed: Feed) -> None:

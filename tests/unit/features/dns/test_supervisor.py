@@ -1,6 +1,7 @@
 """An agent and whatever answers at its resolver's socket."""
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -10,6 +11,7 @@ from tests.unit.agent.scene import on_each_state, until
 
 from plait import __version__
 from plait.agent.engine import Engine
+from plait.features.dns.paths import handover_socket_of
 from plait.features.dns.resolver.protocol import (
     FORMAT,
     Changes,
@@ -25,6 +27,7 @@ from plait.features.dns.resolver.resolver import Settings
 from plait.features.dns.supervisor import ResolverSupervisor
 from plait.model.entities import Endpoint, Network
 from plait.model.view.records import Change
+from plait.net.unix_socket import bound_at
 
 NO_NAMESPACE = "plait-of-nobody"
 SETTINGS = Settings(servers=("192.0.2.53",))
@@ -67,7 +70,9 @@ async def supervised(path: Path, fake: Fake) -> AsyncIterator[tuple[Engine, list
     server = await asyncio.start_unix_server(fake.converse, path)
     tasks = [asyncio.create_task(engine.run()), asyncio.create_task(supervising.run())]
     try:
-        yield engine, states, supervising
+        with bound_at(handover_socket_of(path), socket.SOCK_SEQPACKET) as handover:
+            handover.listen()
+            yield engine, states, supervising
     finally:
         for task in tasks:
             task.cancel()

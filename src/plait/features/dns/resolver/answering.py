@@ -80,7 +80,7 @@ class Answering:
                 return data[:2] + cached.head + data[HEADER_BYTES : end + 4] + cached.bodies[cached.at]
         if not isinstance(query := read_query(data), Query):
             return query
-        found = scope.find(query.labels)
+        found = scope.find_for(query)
         is_ours = isinstance(found, FoundName) and (found.node is not None or bool(found.zone))
         if not is_ours and scope.other_names is not OtherNames.FORWARD:
             return Forward(query, is_near=True)

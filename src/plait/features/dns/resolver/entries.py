@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.domains import covering
 from plait.model.entities import OtherNames
 from plait.wire.dns import Labels, text_of
@@ -77,6 +78,7 @@ class NamedEndpoint(msgspec.Struct, frozen=True, gc=False, tag="endpoint"):
     network: str
     names: tuple[str, ...]
     ips: tuple[str, ...]
+    host: str = ""
 
 
 class NamedService(msgspec.Struct, frozen=True, tag="service"):
@@ -90,9 +92,34 @@ class NamedService(msgspec.Struct, frozen=True, tag="service"):
     ports: tuple[tuple[str, int, str], ...] = ()
 
 
-Entry = Client | NamedNetwork | NamedEndpoint | NamedService
+class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
+    """The network namespace of a container of Docker's. Its queries count for the client at `ofport`, if any.
+
+    `networks`: the ids of Plait's. `joined` and `upstream` are known from its inspection: see `ContainerDns`.
+    `is_internal`: all its networks are. `is_restricted`: a security group restricts its DNS, or may do so.
+    """
+
+    ofport: int = 0
+    networks: tuple[str, ...] = ()
+    joined: tuple[JoinedNetwork, ...] = ()
+    upstream: Upstream | None = None
+    is_internal: bool = False
+    is_restricted: bool = False
+
+    @property
+    def is_inspected(self) -> bool:
+        return bool(self.joined)
+
+    def needs_guard(self, default: Upstream) -> bool:
+        """Whether Docker could fetch forbidden names for it, past its ports. `default`: that of dockerd."""
+        passes_port = (self.upstream or default) in (Upstream.PLAIT, Upstream.OWN)
+        return (self.is_internal or self.is_restricted) and not passes_port
+
+
+Entry = Client | NamedNetwork | NamedEndpoint | NamedService | ContainerDns | Sandbox
 
 CLIENT, NETWORK, ENDPOINT, SERVICE = "client", "network", "endpoint", "service"
+CONTAINER, SANDBOX = "container", "sandbox"
 """The kinds of keys."""
 
 

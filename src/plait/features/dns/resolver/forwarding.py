@@ -141,6 +141,13 @@ class Forwarding:
         """The servers that do not answer."""
         return self._silent_servers.silent
 
+    def has_room(self, client: int) -> bool:
+        """Whether there is a server, and a further query of a client takes no room that others may need."""
+        is_calm = (
+            len(self._flights) < MAX_FLIGHTS // 2 and self._waiting.get(client, 0) < MAX_WAITING_OF_CLIENT
+        )
+        return is_calm and not self.looping.issuperset(self.servers)
+
     # -- questions
 
     def ask(

@@ -9,11 +9,13 @@ that hangs delays the names of the world for a moment only.
 
 import math
 from collections.abc import Callable
+from enum import Enum
 from itertools import count
 from typing import NamedTuple
 
 import msgspec
 
+from plait.features.dns.resolver.sandboxes import Origin
 from plait.model.lookups import Question
 
 FRESH_S = 1.0
@@ -28,6 +30,15 @@ NEW_PORT_PATIENCE_S = 0.25
 """A new port's first query can overtake the agent's message about the port. Clients repeat only after 5 s."""
 MAX_HELD = 256
 MAX_HELD_OF_CLIENT = 32
+
+
+class Later(Enum):
+    """Returned instead of an answer that follows as `Reply`."""
+
+    LATER = "later"
+
+
+LATER = Later.LATER
 
 
 class Ask(msgspec.Struct, frozen=True, tag="ask"):
@@ -46,13 +57,17 @@ class LookupResult(msgspec.Struct, frozen=True, tag="answer"):
 
 
 class HeldQuery(NamedTuple):
-    """A query, as `Resolver.ask` got it. `own_answer`: the answer to it by the client's own server."""
+    """A query, as `Resolver.ask` got it. `own_answer`: the answer to it by the client's own server.
+
+    `origin`: the sandbox in which it was intercepted.
+    """
 
     client: int
     data: bytes
     token: object
     by_tcp: bool
     own_answer: bytes | None = None
+    origin: Origin | None = None
 
 
 class PendingLookups:
@@ -114,17 +129,18 @@ class EarlyQueries:
     know the names of the container's own server, and the program would take their "no such name" as final.
     """
 
-    def __init__(self, is_held: Callable[[int], bool], patience_s: float = EARLY_PATIENCE_S) -> None:
+    def __init__(self, is_held: Callable[[HeldQuery], bool], patience_s: float = EARLY_PATIENCE_S) -> None:
         self._patience_s = patience_s
         self._is_held = is_held
-        self._held: dict[int, list[tuple[float, HeldQuery]]] = {}
+        self._held: dict[int | Origin, list[tuple[float, HeldQuery]]] = {}
 
     def hold(self, query: HeldQuery, now: float) -> bool:
         """Return whether there is room for a query."""
+        client = query.origin or query.client
         is_full = sum(map(len, self._held.values())) >= MAX_HELD
-        if is_full or len(self._held.get(query.client, ())) >= MAX_HELD_OF_CLIENT:
+        if is_full or len(self._held.get(client, ())) >= MAX_HELD_OF_CLIENT:
             return False
-        self._held.setdefault(query.client, []).append((now + self._patience_s, query))
+        self._held.setdefault(client, []).append((now + self._patience_s, query))
         return True
 
     def release(self, now: float) -> list[HeldQuery]:
@@ -133,7 +149,8 @@ class EarlyQueries:
         return [query for client in due for _, query in self._held.pop(client)]
 
     def next_deadline(self) -> float:
-        return min(map(self._deadline, self._held), default=math.inf)
+        return min(map(self._deadline, self._held)) if self._held else math.inf
 
-    def _deadline(self, client: int) -> float:
-        return self._held[client][0][0] if self._is_held(client) else 0.0
+    def _deadline(self, client: int | Origin) -> float:
+        deadline, first = self._held[client][0]
+        return deadline if self._is_held(first) else 0.0

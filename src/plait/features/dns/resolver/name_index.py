@@ -5,6 +5,7 @@ are in it and ask by way of another one:
 
     NAME.plait.internal             in the own network, else in one that is joined with it
     NAME.NETWORK.plait.internal     in that network
+    NAME.HOST.plait.internal        on that host
     NAME.DOMAIN                     the same, where a subnet has a domain of its own
     NAME.NETWORK.DOMAIN
     NAME, NAME.NETWORK              without anything behind
@@ -36,10 +37,12 @@ from plait.features.dns.resolver.entries import (
     NamedEndpoint,
     NamedNetwork,
     NamedService,
+    Sandbox,
 )
 from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
+from plait.model.container_dns import ContainerDns
 from plait.model.lookups import LookupKind, Question
-from plait.wire.dns import Labels, labels_of
+from plait.wire.dns import Labels, Query, labels_of
 
 PLAIN_NAME = re.compile(r"[a-z0-9_.-]{1,253}")
 """The names that an endpoint may have, in lower case."""
@@ -75,7 +78,7 @@ class Scope:
     """
 
     def __init__(self, client: Client, index: "NameIndex") -> None:
-        own = index.networks[client.network]
+        own = index.networks.get(client.network, _NO_NETWORK)
         others = [index.seen(id) for id in index.other_networks(client) if id in index.networks]
         near = [index.seen(client.network), *(seen for seen in others if seen.project == own.project)]
         self.answers: dict[object, object] = {}
@@ -114,6 +117,10 @@ class Scope:
             return FoundName((), None)
         return ForeignName(is_near)
 
+    def find_for(self, query: Query) -> FoundName | ForeignName:
+        """Look up the name of a query."""
+        return self.find(query.labels)
+
     def questions(self, name: Labels) -> set[Question]:
         """Return the questions for all unknown endpoints that `find` might return for a name."""
         if (address := address_of(name)) is not None:
@@ -123,6 +130,9 @@ class Scope:
         relative = {name[: -len(end)] for end in ends if name[-len(end) :] == end}
         if name[-len(self._zone) :] != self._zone:
             relative.add(name)
+        elif len(name) > len(self._zone) + 1:
+            relative.add(name[:1])  # The rest may be a host.
+        relative |= {labels[1:] for labels in relative if labels[:1] == (TASKS,)}
         return {
             Question(seen.id, LookupKind.NAME, text)
             for seen in self._all
@@ -140,6 +150,8 @@ class Scope:
 
     def _find_in_zone(self, name: Labels) -> FoundName:
         node = _find(self._all, name) if name else NOTHING
+        if node is None and len(name) > 1:
+            node = next(filter(None, (seen.table.find_on_host(name) for seen in self._all)), None)
         return FoundName(self._zone, node, origin=self._zone)
 
     def _find_address(self, name: Labels, address: bytes) -> FoundName | None:
@@ -184,6 +196,7 @@ class NameIndex:
     def __init__(self, zone: str) -> None:
         self.zone = labels_of(zone) or ()
         self.networks: dict[str, NamedNetwork] = {}
+        self.sandboxes: dict[str, Sandbox] = {}
         self._entries: dict[EntryKey, Entry] = {}
         self._tables: dict[str, NameTable] = {}
         self._shared: dict[int, Client] = {}
@@ -231,17 +244,21 @@ class NameIndex:
 
     def other_networks(self, client: Client) -> tuple[str, ...]:
         """The ids of the other networks that a client finds names of: its own first."""
-        return tuple(dict.fromkeys((*client.beside, *self.networks[client.network].joined)))
+        return tuple(dict.fromkeys((*client.beside, *self.networks.get(client.network, _NO_NETWORK).joined)))
 
     def clients(self) -> set[int]:
         """Return the port numbers with a known client."""
         return set(self._shared)
 
+    def table(self, network: str) -> NameTable:
+        """Return the names in a network of Plait's, or those of this host in one of Docker's."""
+        return self._tables.get(network, _NO_NAMES)
+
     def seen(self, network: str) -> "_VisibleNetwork":
-        """A network as it is seen; it has to be known."""
+        """A network as it is seen."""
         if network not in self._seen:
-            named, table = self.networks[network], self._tables.get(network)
-            self._seen[network] = _VisibleNetwork(network, named, _NO_NAMES if table is None else table)
+            named = self.networks.get(network, _NO_NETWORK)
+            self._seen[network] = _VisibleNetwork(network, named, self.table(network))
         return self._seen[network]
 
     def _changed(self, key: EntryKey, before: Entry | None, after: Entry | None) -> None:
@@ -254,19 +271,23 @@ class NameIndex:
             if isinstance(after, NamedNetwork):
                 self.networks[key.id] = after
             self._forget_scopes(key.id)
-        if isinstance(before, NamedEndpoint | NamedService):
-            table = self._tables[before.network]
-            table.remove(key, before)
-            self._forget_answers(before.network)
+        if isinstance(after, Sandbox):
+            self.sandboxes[key.id] = after
+        elif isinstance(before, Sandbox):
+            del self.sandboxes[key.id]
+        for named in _named(before):
+            table = self.table(named.network)
+            table.remove(key, named)
+            self._forget_answers(named.network)
             if not table:
-                del self._tables[before.network]
-                self._forget_scopes(before.network)
-        if isinstance(after, NamedEndpoint | NamedService):
-            if after.network not in self._tables:
-                self._tables[after.network] = NameTable()
-                self._forget_scopes(after.network)
-            self._tables[after.network].add(key, after)
-            self._forget_answers(after.network)
+                self._tables.pop(named.network, None)
+                self._forget_scopes(named.network)
+        for named in _named(after):
+            if named.network not in self._tables:
+                self._tables[named.network] = NameTable()
+                self._forget_scopes(named.network)
+            self._tables[named.network].add(key, named)
+            self._forget_answers(named.network)
 
     def _forget_answers(self, network: str) -> None:
         for other in self._seen_by.get(network, ()):
@@ -283,6 +304,15 @@ class NameIndex:
 
 
 _NO_NAMES = NameTable()
+_NO_NETWORK = NamedNetwork("", "")
+
+
+def _named(entry: Entry | None) -> list[NamedEndpoint | NamedService]:
+    if isinstance(entry, ContainerDns):
+        return [
+            NamedEndpoint(joined.id, joined.names, joined.ips) for joined in entry.networks if joined.names
+        ]
+    return [entry] if isinstance(entry, NamedEndpoint | NamedService) else []
 
 
 def _find(networks: Iterable[_VisibleNetwork], name: Labels) -> NameRecords | None:

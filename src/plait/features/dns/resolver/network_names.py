@@ -13,7 +13,7 @@ from plait.model import checks
 from plait.wire.dns import Labels, labels_of
 
 TASKS = b"tasks"
-"""Before a service's name: the addresses of its living backends, one by one."""
+"""Before a service's name: the addresses of its living backends. Before another label: those of that name."""
 
 
 class SrvTarget(msgspec.Struct, frozen=True, gc=False):
@@ -43,6 +43,7 @@ class NameTable:
     def __init__(self) -> None:
         self._nodes: dict[Labels, dict[EntryKey, NameRecords]] = {}
         self._names_by_address: dict[bytes, dict[EntryKey, tuple[Labels, ...]]] = {}
+        self._hosts: dict[EntryKey, str] = {}
 
     def __bool__(self) -> bool:
         return bool(self._nodes)
@@ -50,6 +51,8 @@ class NameTable:
     def add(self, key: EntryKey, named: NamedEndpoint | NamedService) -> None:
         """Add the names of an endpoint or service."""
         names, own = _names(named), _node(named.ips)
+        if isinstance(named, NamedEndpoint):
+            self._hosts[key] = named.host
         for name, node in _nodes_of(named, names, own):
             for part in _with_parents(name):
                 self._nodes.setdefault(part, {}).setdefault(key, NOTHING)
@@ -60,6 +63,7 @@ class NameTable:
     def remove(self, key: EntryKey, named: NamedEndpoint | NamedService) -> None:
         """Remove the names of an endpoint or service."""
         own = _node(named.ips)
+        self._hosts.pop(key, None)
         for name, _ in _nodes_of(named, _names(named), own):
             for part in _with_parents(name):
                 if (holders := self._nodes.get(part)) is not None:
@@ -76,13 +80,25 @@ class NameTable:
         """Return the records of a name, from all its owners; None if the name does not exist."""
         holders = self._nodes.get(name)
         if holders is None:
-            return None
+            found = self.find(name[1:]) if len(name) == 2 and name[0] == TASKS else None
+            return None if found == NOTHING else found
         nodes = holders.values()
         return NameRecords(
             tuple(sorted({address for node in nodes for address in node.v4})),
             tuple(sorted({address for node in nodes for address in node.v6})),
             tuple(target for node in nodes for target in node.targets),
         )
+
+    def find_on_host(self, name: Labels) -> NameRecords | None:
+        """Return the addresses for `NAME.HOST`: those of `tasks.NAME` on that host; None without any."""
+
+        def is_there(address: bytes) -> bool:
+            owners = self._names_by_address.get(address, ())
+            return any(labels_of(self._hosts.get(key, "")) == name[1:] for key in owners)
+
+        everywhere = self.find((TASKS, *name[:1])) or NOTHING
+        there = NameRecords(tuple(filter(is_there, everywhere.v4)), tuple(filter(is_there, everywhere.v6)))
+        return None if there == NOTHING else there
 
     def names_of(self, address: bytes) -> list[Labels]:
         """Return the name of an address; if several endpoints have the address, the name of each.

@@ -36,7 +36,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 7
+FORMAT = 8
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 

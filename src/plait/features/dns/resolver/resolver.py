@@ -1,22 +1,24 @@
 """The resolver of a host: it limits clients, answers our names and forwards the others. No sockets, no
 clock."""
 
-from enum import Enum
-
 import msgspec
 
 from plait.features.dns.resolver.answering import Answering, Forward, read_query
 from plait.features.dns.resolver.entries import CLIENT, EntryChange
+from plait.features.dns.resolver.first_answers import FirstAnswers
 from plait.features.dns.resolver.forwarding import Forwarding
 from plait.features.dns.resolver.held_queries import (
+    LATER,
     NEW_PORT_PATIENCE_S,
     EarlyQueries,
     HeldQuery,
+    Later,
     LookupResult,
     PendingLookups,
 )
 from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
 from plait.features.dns.resolver.outside_answers import OutsideAnswers
+from plait.features.dns.resolver.sandboxes import SandboxScope
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
 from plait.wire.dns import Code, Query, decode_query, query_of, refusal
@@ -31,15 +33,6 @@ BUSY_PER_S = 100
 OUTSIDERS = 0
 """The client that stands for all containers outside Plait's networks. It gets none of Plait's names."""
 _SHORTEST_S = 0.5
-
-
-class Later(Enum):
-    """Returned instead of an answer that follows as `Reply`."""
-
-    LATER = "later"
-
-
-LATER = Later.LATER
 
 
 class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -72,14 +65,17 @@ class Resolver:
         )
         self.asking = PendingLookups()
         self._early = EarlyQueries(self._is_held)
-        self._unknown = EarlyQueries(lambda client: self.index.client(client) is None, NEW_PORT_PATIENCE_S)
+        self._unknown = EarlyQueries(
+            lambda query: self.index.client(query.client) is None, NEW_PORT_PATIENCE_S
+        )
+        self.first = FirstAnswers(self)
         self._replies: list[Output] = []
         self._serial = 0
         self._begin(self.settings)
 
     def _begin(self, settings: Settings) -> None:
         self.index = NameIndex(settings.zone)
-        self._answering = Answering(settings.ttl_s, lambda: self._serial)
+        self.answering = Answering(settings.ttl_s, lambda: self._serial)
 
     # -- messages from the agent
 
@@ -94,6 +90,7 @@ class Resolver:
         """Replace all entries by those of an agent that has just connected."""
         self._serial += 1
         self.index.replace(entries)
+        self.first.entries_changed()
         self.limits.keep(self.index.clients())
         self.outside.connect()
 
@@ -101,6 +98,7 @@ class Resolver:
         """Apply changed entries."""
         self._serial += 1
         self.index.apply(changes)
+        self.first.entries_changed()
         self.outside.clients_changed(int(each.id) for each in changes if each.kind == CLIENT)
 
     def answered(self, answer: LookupResult, now: float) -> None:
@@ -119,11 +117,11 @@ class Resolver:
         for query in self._early.release(now):
             self._go_on(query, now, is_whole=True, may_wait=False)
         for query in self._unknown.release(now):
-            if isinstance(answer := self._admit(query, now), bytes):
-                self._replies.append(Reply(query.token, answer))
+            self.reply(query, self._admit(query, now))
+        self.first.tick(now)
 
     def next_deadline(self) -> float:
-        waiting = self.forwarding, self.asking, self._early, self._unknown, self.outside
+        waiting = self.forwarding, self.asking, self._early, self._unknown, self.outside, self.first
         return min(each.next_deadline() for each in waiting)
 
     # -- what it is asked
@@ -144,14 +142,14 @@ class Resolver:
             self.counts.dropped += 1
             return None
         read = read_query(query.data)
-        return self._forward(query, Forward(read, is_near=False), now) if isinstance(read, Query) else read
+        return self.forward(query, Forward(read, is_near=False), now) if isinstance(read, Query) else read
 
     def _admit(self, query: HeldQuery, now: float) -> bytes | Later | None:
         scope = self.index.client(query.client)
         if scope is None or not self.limits.admits(query.client, now):
             self.counts.dropped += 1
             return None
-        return self._start(scope, query, now)
+        return self.start(scope, query, now)
 
     def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
         """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
@@ -164,9 +162,9 @@ class Resolver:
             return answer
         if data is None or not self.limits.admits(client, now):
             return answer
-        return self._start(scope, HeldQuery(client, data, token, False, answer), now) or answer
+        return self.start(scope, HeldQuery(client, data, token, False, answer), now) or answer
 
-    def _start(self, scope: Scope, query: HeldQuery, now: float) -> bytes | Later | None:
+    def start(self, scope: Scope, query: HeldQuery, now: float) -> bytes | Later | None:
         """Answer a query, unless it has to wait until the agent has looked its name up."""
         if not scope.is_asked:
             return self._answer(scope, query, now)
@@ -181,17 +179,20 @@ class Resolver:
 
     def _go_on(self, query: HeldQuery, now: float, *, is_whole: bool, may_wait: bool = True) -> None:
         """Answer a query that has waited."""
-        scope = self.index.client(query.client)
+        scope = self.index.client(query.client) if query.origin is None else self.first.scope(query.origin)
         if scope is None:
             self.counts.dropped += 1
             return
         failure = None if is_whole else self._failure(scope, query)
-        answer = failure or self._answer(scope, query, now, may_wait=may_wait)
+        self.reply(query, failure or self._answer(scope, query, now, may_wait=may_wait))
+
+    def reply(self, query: HeldQuery, answer: bytes | Later | None) -> None:
+        """Send the answer to a query that has waited, if it is ready."""
         if isinstance(answer, bytes):
             self._replies.append(Reply(query.token, answer))
 
-    def _is_held(self, client: int) -> bool:
-        scope = self.index.client(client)
+    def _is_held(self, query: HeldQuery) -> bool:
+        scope = self.index.client(query.client)
         return scope is not None and scope.other_names is OtherNames.HOLD
 
     def _failure(self, scope: Scope, waiting: HeldQuery) -> bytes | None:
@@ -206,7 +207,9 @@ class Resolver:
     def _answer(
         self, scope: Scope, query: HeldQuery, now: float, *, may_wait: bool = True
     ) -> bytes | Later | None:
-        answer = self._answering.answer(scope, query.data, by_tcp=query.by_tcp)
+        if isinstance(scope, SandboxScope):
+            return self.first.answer(scope, query, now, may_wait=may_wait)
+        answer = self.answering.answer(scope, query.data, by_tcp=query.by_tcp)
         if isinstance(answer, Forward):
             return self._answer_other_name(scope, query, answer, now, may_wait=may_wait)
         if answer is None:
@@ -227,7 +230,7 @@ class Resolver:
         if is_early and restriction is not None and client.beside and self._early.hold(query, now):
             return LATER
         if restriction is not None and not scope.is_internal and restriction.allows(other.query.labels):
-            return self._forward(query, other, now)
+            return self.forward(query, other, now)
         if query.own_answer is not None:
             self.outside.note_own_answer(query.client, other.query, query.own_answer, now)
             return query.own_answer
@@ -239,10 +242,11 @@ class Resolver:
             return refusal(other.query, Code.REFUSED)
         if is_early and self._early.hold(query, now):
             return LATER
-        return self._forward(query, other, now)
+        return self.forward(query, other, now)
 
-    def _forward(self, query: HeldQuery, other: Forward, now: float) -> bytes | Later:
-        client, _, token, by_tcp, _ = query
+    def forward(self, query: HeldQuery, other: Forward, now: float) -> bytes | Later:
+        """Pass a query to the upstream servers."""
+        client, _, token, by_tcp, *_ = query
         self.counts.forwarded += 1
         cached = self.forwarding.ask(
             other.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=other.is_near

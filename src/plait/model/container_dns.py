@@ -1,0 +1,47 @@
+"""What Docker's own resolver knows of a running container of this host. Only this host's view has it."""
+
+from enum import StrEnum
+
+import msgspec
+
+
+class Upstream(StrEnum):
+    """The servers to which Docker sends the names that it does not know."""
+
+    HOST = "host"
+    """Those of the host, which Docker may ask from the host's network namespace."""
+    PLAIT = "plait"
+    """Plait's resolver, through the container's port."""
+    DAEMON = "daemon"
+    """Others that dockerd has for all containers, or unknown ones."""
+    OWN = "own"
+    """Those of the container's `--dns`, which Docker asks from the container's network namespace."""
+
+
+class JoinedNetwork(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A Docker network (`id`, `name`), and a container's lower-case `names` and its `ips` there.
+
+    `network`: the id of Plait's network; "" with another driver. `links`: (alias, container) of `--link`.
+    In one that `is_of_swarm`, Docker knows more names than those of this host's containers.
+    """
+
+    id: str
+    name: str
+    network: str = ""
+    names: tuple[str, ...] = ()
+    ips: tuple[str, ...] = ()
+    links: tuple[tuple[str, str], ...] = ()
+    is_internal: bool = False
+    is_of_swarm: bool = False
+
+
+class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="container"):
+    """A container, the path of its network namespace, and its networks in the order of a search.
+
+    `upstream` None: that of dockerd.
+    """
+
+    id: str
+    namespace: str
+    networks: tuple[JoinedNetwork, ...]
+    upstream: Upstream | None = None
