@@ -16,6 +16,20 @@ OVERRIDE_FILE = "compose.plait.yaml"
 """The file that moves a Compose project to Plait."""
 GATEWAY_BRIDGE = "docker_gwbridge"
 """The network that Docker adds to a container whose other networks have no gateway."""
+DRIVER, BRIDGE = "plait", "bridge"
+COMPOSE_PROJECT = "com.docker.compose.project"
+_LONGEST_STEM = 54
+
+
+def plait_name(docker_name: str) -> str:
+    """Return a network's name in Plait: that in Docker, or else its beginning and a digest of it."""
+    if checks.is_name(docker_name):
+        return docker_name
+    import hashlib  # Listings import this module, and start faster without it.
+
+    stem = re.sub(r"[^A-Za-z0-9_.-]", "-", docker_name).lstrip("_.-")[:_LONGEST_STEM]
+    digest = hashlib.sha256(docker_name.encode(errors="backslashreplace")).hexdigest()[:8]
+    return f"{stem}-{digest}" if stem else digest
 
 
 def unfiltered_note(port: Port) -> str:
@@ -53,6 +67,37 @@ class DockerPool(msgspec.Struct, frozen=True, gc=False):
     prefix: str
 
 
+class AddressPool(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A subnet in Docker: `--subnet`, `--gateway`, `--ip-range`, and `--aux-address` by name."""
+
+    prefix: str
+    gateway: str = ""
+    range: str = ""
+    reserved: dict[str, str] = {}
+
+
+class NetworkDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The arguments of `docker network create`."""
+
+    name: str
+    driver: str = BRIDGE
+    pools: tuple[AddressPool, ...] = ()
+    options: dict[str, str] = {}
+    labels: dict[str, str] = {}
+    is_internal: bool = False
+    is_attachable: bool = False
+    has_ipv4: bool = True
+    has_ipv6: bool = False
+
+    @property
+    def prefixes(self) -> list[str]:
+        return sorted(pool.prefix for pool in self.pools)
+
+    @property
+    def compose_project(self) -> str:
+        return self.labels.get(COMPOSE_PROJECT, "")
+
+
 class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     """The Docker network `id` of `host`, which represents the Plait network `network`.
 
@@ -61,6 +106,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     and is deleted with its last Docker network. `router`: the id of the router that its options name.
     `listen`: the host address for ports that are published without one; "": all addresses.
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
+    `bridge`: the bridge that it replaces, if it is adopted.
     """
 
     kind: ClassVar[str] = "Docker network"
@@ -77,6 +123,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     router: str | None = None
     listen: str = ""
     has_docker_gateway: bool = False
+    bridge: NetworkDefinition | None = None
 
     @property
     def is_of_swarm(self) -> bool:

@@ -159,6 +159,26 @@ INTERNAL_EGRESS = FaultKind(
     "Docker's internal network {network} has egress, {reason}",
     "{remedy}, and restart the agent",
 )
+ADOPTION_LOST = FaultKind(
+    "adoption-lost",
+    "Docker's network {network!r} was adopted, but has the driver {driver} now",
+    "run 'plait docker adopt {network}' on its host, or add --undo to leave it so",
+)
+ADOPTION_UNFINISHED = FaultKind(
+    "adoption-unfinished",
+    "Docker's network {network!r} is missing or lacks containers ({reason})",
+    "the agent keeps trying; 'plait docker adopt --undo {network}' returns to a bridge",
+)
+SUBNETS_UNRESERVED = _warning(
+    "adopted-subnets-unreserved",
+    "Docker may give adopted subnets to new networks, because it refuses their reservation ({reason})",
+    "create new networks with --subnet until the agent has succeeded",
+)
+ADOPTED_SUBNET_TAKEN = _warning(
+    "adopted-subnet-taken",
+    "Docker's network {other!r} overlaps {prefix} of the adopted network {network!r}",
+    "remove it, or run 'plait docker adopt --renumber {other}' on its host",
+)
 PARTLY_FILTERED = _warning(
     "container-partly-filtered",
     "container {container!r} is also on {networks}, where its security groups do not apply",

@@ -109,7 +109,7 @@ store dump plait.dump
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
-    r"|^api --listen 192|^device (add|config)|^forward|^docker move"
+    r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt)"
 )
 """Examples that need an agent, a cluster, Docker, a second store or an address. They run until refused."""
 ENDLESS = re.compile(

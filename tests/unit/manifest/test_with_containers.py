@@ -167,7 +167,10 @@ CHANGE_NO_PROJECT = (
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
 )
-NEED_AN_AGENT = ("connectivity-test", "trace --live", "device add", "docker move", "port plug", "port unplug")
+NEED_AN_AGENT = (
+    *("connectivity-test", "trace --live", "device add"),
+    *("docker adopt", "docker move", "port plug", "port unplug"),
+)
 """The first two leave nothing behind. A file adds the device, and the store has moved and plugged ports."""
 
 

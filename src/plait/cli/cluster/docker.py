@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from plait.cli import interrupts
+from plait.cli.cluster.adopt import adopt
 from plait.cli.commands import local_command
 from plait.cli.output import printable, remark
 from plait.cli.session import Session, output_options
@@ -35,6 +36,9 @@ def docker() -> None:
 
     Create networks with Docker's own command: 'docker network create -d plait NAME'.
     """
+
+
+docker.add_command(adopt)
 
 
 @local_command("plait docker setup", "plait docker setup --undo", group=docker)

@@ -29,6 +29,7 @@ import msgspec
 
 from plait.agent.frontend import Site
 from plait.agent.replica.records import NeedsStore
+from plait.frontends.docker.adoption.records import Adoptions, ExpectedAddresses
 from plait.frontends.docker.engine import ListedNetwork
 from plait.frontends.docker.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
 from plait.frontends.engines import options
@@ -135,6 +136,8 @@ class DockerNetworks:
         self._own = site.own
         self._own.replica.is_needed = True
         self._own.writer.tidy = self._release_network
+        self.adoptions = Adoptions(site.own.records)
+        self.expected = ExpectedAddresses()
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -250,6 +253,7 @@ class DockerNetworks:
         async def note(provided: ProvisionedNetwork) -> None:
             taken = await self._pool_ids()
             subnets = zip(pooled, provided.subnets, strict=True)
+            adoption = self.adoptions.of_network(provided.network.id)
             docker = DockerNetwork(
                 host=self._host,
                 id=request.network_id,
@@ -261,7 +265,8 @@ class DockerNetworks:
                 groups=provided.groups or self._former_groups(intent, provided.network.id),
                 external=provided.external,
                 is_internal=request.is_internal,
-                is_made=provided.is_new,
+                is_made=provided.is_new or (adoption is not None and adoption.is_made),
+                bridge=adoption.bridge if adoption is not None and adoption.swap is not None else None,
                 router=None if requested.router is None else (await intent.routers.get(requested.router)).id,
                 listen=requested.listen,
                 has_docker_gateway=requested.has_docker_gateway,
@@ -315,7 +320,7 @@ class DockerNetworks:
             await self._own.stored()
 
     async def _release_network(self, intent: Intent, docker: DockerNetwork) -> None:
-        if docker.is_made:
+        if docker.is_made and self.adoptions.of_network(docker.network) is None:
             await retract(intent, docker)
             await give_up(intent, docker.network, is_made=True)
 

@@ -22,6 +22,7 @@ from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker import swarm
+from plait.frontends.docker.adoption.keeper import AdoptedNetworks
 from plait.frontends.docker.containers import ContainerFollower
 from plait.frontends.docker.endpoints import DockerEndpoints
 from plait.frontends.docker.engine import DockerEngine, ListedContainer
@@ -93,6 +94,7 @@ class DockerPlugin(Part):
         self._starting = StartingContainers(self._engine)
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
+        self.subparts = [AdoptedNetworks(site, self.networks)] if site.ask_docker is None else []
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
         self.swarm = SwarmPools(site.store)
@@ -199,6 +201,8 @@ class DockerPlugin(Part):
         return {"Options": request.options or {}}
 
     async def _create_network(self, request: NetworkRequest) -> Reply:
+        if options.RESERVATION in request.driver_options:
+            return NOTHING  # It only holds pools in Docker's own allocator.
         await self.networks.create(request)
         try:
             await self.endpoints.check_mtu(request.network_id)
@@ -230,7 +234,8 @@ class DockerPlugin(Part):
 
     async def _request_address(self, request: AddressRequest) -> Reply:
         if request.mac is not None:
-            return {"Address": await self.endpoints.reserve(request.pool_id, request.address, request.mac)}
+            address = request.address or self.networks.expected.take(request.pool_id)
+            return {"Address": await self.endpoints.reserve(request.pool_id, address, request.mac)}
         if is_swarm_pool(request.pool_id) and not request.is_for_gateway:
             if not request.address:  # Else the swarm repeats what it was given: its labels are in the store.
                 await self.service_labels.write_for_task()

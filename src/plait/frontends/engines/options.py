@@ -14,10 +14,13 @@ from plait.model.entities import DEFAULT_PROJECT, TransportChoice
 from plait.model.host_uplink import listen_addresses
 from plait.model.typos import misspelt
 
-MTU = "plait.mtu"
+MTU, NETWORK, LISTEN, RESERVATION = "plait.mtu", "plait.network", "plait.listen", "plait.reservation"
 _DOCKERS = "com.docker.network."
 _BRIDGES = f"{_DOCKERS}bridge."
 _DOCKERS_MTU = f"{_DOCKERS}driver.mtu"
+HOST_BINDING = f"{_BRIDGES}host_binding_ipv4"
+OF_ALL_HOSTS = (_DOCKERS_MTU, "plait.metadata")
+"""Properties of a bridge that a host leaves to the network that it joins."""
 
 
 class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,7 +102,7 @@ def _listen(text: str) -> str:
 
 
 _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
-    "plait.network": ("network", _named("network")),
+    NETWORK: ("network", _named("network")),
     "plait.project": ("project", _named("project")),
     "plait.vni": ("vni", _number),
     MTU: ("mtu_bytes", _number),
@@ -113,9 +116,10 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.egress": ("egress", spelling.rate),
     "plait.dscp": ("dscp", spelling.dscp),
     "plait.domain": ("domain", spelling.domain),
+    LISTEN: ("listen", lambda text: "".join(listen_addresses([text]))),
     "plait.metadata": ("metadata", _boolean),
     "plait.gateway": ("has_docker_gateway", _is_docker),
-    f"{_BRIDGES}host_binding_ipv4": ("listen", _listen),
+    HOST_BINDING: ("listen", _listen),
 }
 _TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
 _WITH_NAT = "Plait translates to the address of the host's route: leave it out"
@@ -135,6 +139,11 @@ _RESTRICTING: Mapping[str, tuple[tuple[str, ...], str]] = {
 """Docker's options that change what containers may do: the values that Plait follows, and the remedy for
 others. Its other options describe a Linux bridge, and are passed over. Source: Docker's manual, "Bridge
 network driver"."""
+
+
+def is_for_driver(name: str) -> bool:
+    """Whether an option is Plait's or Docker's. A bridge ignores others, and Plait refuses them."""
+    return is_ours(name) or name.startswith(_DOCKERS)
 
 
 def may_filter(label: str) -> bool:

@@ -1,0 +1,101 @@
+"""`plait docker adopt`."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+from plait.cli.commands import local_command
+from plait.cli.output import remark
+from plait.cli.session import Session
+from plait.operations.results import Columns, tabulated
+
+if TYPE_CHECKING:
+    from plait.adoption import Plan
+
+_COLUMNS = ("name", "action", "network", "subnets", "containers")
+
+
+@local_command(
+    "plait docker adopt --all --dry-run",
+    "plait docker adopt --project-name shop",
+    "plait docker adopt --from h1 proxy",
+    "plait docker adopt --undo proxy",
+)
+@click.argument("networks", nargs=-1)
+@click.option("--project-name", metavar="NAME", help="All networks that this Compose project uses.")
+@click.option("--all", "takes_all", is_flag=True, help="All networks.")
+@click.option("--except", "excepted", metavar="NETWORK", multiple=True, help="Leave it out (repeatable).")
+@click.option("--from", "host", metavar="HOST", help="Join the networks that this other host has adopted.")
+@click.option(
+    "--renumber",
+    is_flag=True,
+    help="Give the networks new subnets. With --from: those of this host that overlap them.",
+)
+@click.option("--undo", is_flag=True, help="Restore Docker's bridges.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
+def adopt(
+    session: Session,
+    networks: tuple[str, ...],
+    project_name: str | None,
+    takes_all: bool,
+    excepted: tuple[str, ...],
+    host: str | None,
+    renumber: bool,
+    undo: bool,
+    is_dry: bool,
+) -> None:
+    """Replace Docker's bridge NETWORKS by Plait's, under their running containers.
+
+    Names, subnets, addresses, aliases, published ports and options stay, and the command first names all that
+    can't. It writes no file and restarts nothing. Each network's traffic pauses for a few seconds.
+
+    A network stays adopted until --undo: the agent creates it again if it is removed. After an interruption,
+    run the command again, with or without --undo.
+    """
+    from plait import adoption
+    from plait.model.checks import Invalid
+
+    if session.project_option:
+        raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
+    if bool(networks) + (project_name is not None) + takes_all != 1:
+        raise click.UsageError("give exactly one of NETWORKS, --project-name and --all")
+    if undo and (host is not None or renumber):
+        raise click.UsageError("--undo takes neither --from nor --renumber: leave them out")
+    socket, chosen = session.agent_socket, adoption.Selection(networks, project_name, excepted)
+    if undo:
+        plan = session.wait(adoption.plan_undo(socket, chosen))
+    elif host is None:
+        plan = session.run(lambda to: adoption.plan_adoption(socket, to.store, chosen, renumber=renumber))
+    else:
+        plan = session.run(lambda to: adoption.plan_join(socket, to.store, host, chosen, renumber=renumber))
+    if not plan.has_host_uplink and not all(step.adoption.wanted.is_internal for step in plan.steps):
+        problem = "containers would lose their egress and their published ports"
+        plan.note([Invalid(problem, "run 'plait host-uplink enable' first")])
+    for warning in plan.warnings:
+        session.warn(warning)
+    if len(plan.obstacles) > 1:
+        for obstacle in plan.obstacles:
+            remark(str(obstacle))
+        problem = f"nothing has changed, because of these {len(plan.obstacles)} obstacles"
+        raise Invalid(problem, "remove them, or leave their networks out by --except")
+    plan.check()
+    if not is_dry:
+        session.wait(adoption.carry_out(socket, plan, say=remark))
+    session.send(tabulated(_rows(plan), Columns(_COLUMNS)))
+
+
+def _rows(plan: "Plan") -> list[dict[str, object]]:
+    """Return a row for each step, and for each network that is adopted already."""
+    rows: list[tuple[object, ...]] = [
+        (
+            step.name,
+            step.action,
+            plan.networks.get(step.name),
+            step.adoption.wanted.prefixes,
+            [*step.containers],
+        )
+        for step in plan.steps
+    ]
+    unchanged = sorted(plan.networks.keys() - {step.name for step in plan.steps})
+    rows += ((name, "none", plan.networks[name], [], []) for name in unchanged)
+    return [dict(zip(_COLUMNS, row, strict=True)) for row in rows]

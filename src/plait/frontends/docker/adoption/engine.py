@@ -1,0 +1,231 @@
+"""Docker's networks and their members, with all that is needed to create them again.
+
+Source: Docker Engine API, 1.41 to 1.51; moby, daemon/network.go and daemon/container_operations.go.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+
+from plait.frontends.docker.activation import EngineSocket
+from plait.frontends.docker.adoption.records import Member
+from plait.frontends.http import HttpError, whole
+from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
+
+GAP = "plait-gap-"
+"""Begins the names of the auxiliary addresses by which a bridge's containers have kept their own."""
+TROUBLE = (OSError, HttpError, msgspec.DecodeError)
+_EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
+_SETTINGS = ("IPAMConfig", "Links", "Aliases", "DriverOpts", "GwPriority")
+_TIMEOUT_S = 90.0
+_AT_ONCE = 16
+_NOT_FOUND = 404
+
+
+@dataclass(frozen=True, slots=True)
+class PresentNetwork:
+    """A network that Docker has. `allocator`: its IPAM driver."""
+
+    id: str
+    definition: NetworkDefinition
+    allocator: str = "default"
+    is_local: bool = True
+
+    @property
+    def device(self) -> str:
+        """The name of its Linux bridge."""
+        return self.definition.options.get("com.docker.network.bridge.name") or f"br-{self.id[:12]}"
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """A container as `docker inspect` shows it."""
+
+    shown: Mapping[str, Any]
+
+    @property
+    def name(self) -> str:
+        return str(self.shown["Name"]).lstrip("/")
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return self.shown["Config"].get("Labels") or {}
+
+    @property
+    def host_config(self) -> dict[str, Any]:
+        return self.shown["HostConfig"] or {}
+
+    @property
+    def networks(self) -> dict[str, dict[str, Any]]:
+        return self.shown["NetworkSettings"]["Networks"] or {}
+
+    @property
+    def has_process(self) -> bool:
+        """Docker also calls a container running while it waits for its restart."""
+        return self.shown["State"]["Status"] in ("running", "paused")
+
+    @property
+    def has_failed_start(self) -> bool:
+        return not self.shown["State"]["Running"] and bool(self.shown["State"].get("Error"))
+
+    def has_endpoint(self, network: str) -> bool:
+        return self.has_process and bool(self.networks.get(network, {}).get("EndpointID"))
+
+    def has_fixed_mac(self, network: str) -> bool:
+        """Docker shows that only for a container's first network."""
+        return bool(self.shown["Config"].get("MacAddress")) and self.host_config["NetworkMode"] == network
+
+    def member_of(self, network: str) -> Member:
+        endpoint = self.networks[network]
+        settings = {key: endpoint[key] for key in _SETTINGS if endpoint.get(key)}
+        if self.has_fixed_mac(network):
+            settings["MacAddress"] = self.shown["Config"]["MacAddress"]
+        addresses = (endpoint.get(key) for key in ("IPAddress", "GlobalIPv6Address") if self.has_process)
+        return Member(
+            id=self.shown["Id"],
+            name=self.name,
+            settings=settings,
+            addresses=tuple(filter(None, addresses)),
+            is_running=self.shown["State"]["Running"],
+            started_at=self.shown["State"]["StartedAt"],
+        )
+
+
+class NetworkEngine:
+    """dockerd. Everything raises `TROUBLE`; HttpError means that Docker has refused."""
+
+    def __init__(self, socket: Path) -> None:
+        self._socket = EngineSocket(socket)
+        self._requests = asyncio.Semaphore(_AT_ONCE)
+
+    async def info(self) -> dict[str, Any]:
+        return dict(await self._ask("GET", "/info"))
+
+    def changes(self) -> AsyncGenerator[bytes, None]:
+        """Yield once the stream is open, and whenever networks were created or removed."""
+        return self._socket.listen("GET", f"/events?filters={_EVENTS}")
+
+    async def networks(self) -> dict[str, PresentNetwork]:
+        """Return all by name. Before version 25 two may have one name; then it is not Plait's."""
+        listed = sorted(await self._ask("GET", "/networks"), key=lambda shown: shown["Driver"] != DRIVER)
+        return {shown["Name"]: _network(shown) for shown in listed}
+
+    async def containers(self, network: str | None = None) -> list[Inspection]:
+        """Return all containers, or those that name a network, which need not exist."""
+        ids = [
+            listed["Id"]
+            for listed in await self._ask("GET", "/containers/json?all=true")
+            if network is None or network in ((listed["NetworkSettings"] or {}).get("Networks") or ())
+        ]
+        inspected = await asyncio.gather(*map(self.container, ids))
+        members = (c for c in inspected if c is not None and (network is None or network in c.networks))
+        return sorted(members, key=lambda container: container.name)
+
+    async def container(self, id: str) -> Inspection | None:
+        """None: it is gone, or is being removed."""
+        shown = await self._ask_unless_gone("GET", f"/containers/{id}/json")
+        is_gone = shown is None or shown["State"]["Status"] in ("removing", "dead")
+        return None if is_gone else Inspection(shown)
+
+    async def create(self, network: NetworkDefinition, *, allocator: str) -> str:
+        """Create a network, and return its id."""
+        pools = [
+            {"Subnet": p.prefix, "Gateway": p.gateway, "IPRange": p.range, "AuxiliaryAddresses": p.reserved}
+            for p in network.pools
+        ]
+        request = {
+            "Name": network.name,
+            "CheckDuplicate": True,
+            "Driver": network.driver,
+            "IPAM": {"Driver": allocator, "Config": pools},
+            "Options": network.options,
+            "Labels": network.labels,
+            "Internal": network.is_internal,
+            "Attachable": network.is_attachable,
+            "EnableIPv4": network.has_ipv4,
+            "EnableIPv6": network.has_ipv6,
+        }
+        return str((await self._ask("POST", "/networks/create", request))["Id"])
+
+    async def default_bridge(self, name: str) -> NetworkDefinition:
+        """Return what a new bridge gets from Docker's configuration, by a network that has no device."""
+        id = (await self._ask("POST", "/networks/create", {"Name": name, "ConfigOnly": True}))["Id"]
+        try:
+            return _network(await self._ask("GET", f"/networks/{id}")).definition
+        finally:
+            await self.remove(id)
+
+    async def remove(self, id: str) -> None:
+        await self._ask_unless_gone("DELETE", f"/networks/{id}")
+
+    async def connect(self, network: str, container: str, settings: Mapping[str, Any]) -> None:
+        request = {"Container": container, "EndpointConfig": settings}
+        await self._ask("POST", f"/networks/{quote(network, safe='')}/connect", request)
+
+    async def disconnect(self, network: str, container: str) -> None:
+        """This also takes a network that is gone out of a container's settings."""
+        request = {"Container": container, "Force": True}
+        await self._ask_unless_gone("POST", f"/networks/{quote(network, safe='')}/disconnect", request)
+
+    async def start(self, container: str) -> None:
+        await self._ask("POST", f"/containers/{container}/start")
+
+    async def _ask_unless_gone(self, method: str, target: str, body: object = None) -> Any:
+        try:
+            return await self._ask(method, target, body)
+        except HttpError as error:
+            if error.status != _NOT_FOUND:
+                raise
+        return None
+
+    async def _ask(self, method: str, target: str, body: object = None) -> Any:
+        content = b"" if body is None else msgspec.json.encode(body)
+        try:
+            async with self._requests, asyncio.timeout(_TIMEOUT_S):
+                answer = await whole(self._socket.listen(method, target, content), target)
+        except TimeoutError:
+            raise TimeoutError(f"no answer to {target} in {_TIMEOUT_S:g} s") from None
+        except HttpError as error:
+            reason = str(error)
+            if not error.status:
+                raise ConnectionResetError(reason) from None
+            with suppress(msgspec.DecodeError, KeyError):
+                reason = msgspec.json.decode(reason, type=dict[str, str])["message"]
+            raise HttpError(error.status, " ".join(reason.split())) from None
+        return msgspec.json.decode(answer) if answer else None
+
+
+def _network(shown: Mapping[str, Any]) -> PresentNetwork:
+    has_version = {4: shown.get("EnableIPv4", True), 6: shown["EnableIPv6"]}
+    pools = [_pool(pool) for pool in shown["IPAM"].get("Config") or () if pool.get("Subnet")]
+    definition = NetworkDefinition(
+        name=shown["Name"],
+        driver=shown["Driver"],
+        pools=tuple(pool for pool in pools if has_version[ip_network(pool.prefix).version]),
+        options=shown["Options"] or {},
+        labels=shown["Labels"] or {},
+        is_internal=shown["Internal"],
+        is_attachable=shown["Attachable"],
+        has_ipv4=has_version[4],
+        has_ipv6=has_version[6],
+    )
+    allocator = shown["IPAM"].get("Driver") or "default"
+    return PresentNetwork(shown["Id"], definition, allocator, shown["Scope"] == "local")
+
+
+def _pool(shown: Mapping[str, Any]) -> AddressPool:
+    """Docker 20.10 accepts a subnet with host bits, and shows a gateway of IPv6 with its prefix length."""
+    reserved = shown.get("AuxiliaryAddresses") or {}
+    return AddressPool(
+        prefix=str(ip_network(shown["Subnet"], strict=False)),
+        gateway=(shown.get("Gateway") or "").partition("/")[0],
+        range=str(ip_network(shown["IPRange"], strict=False)) if shown.get("IPRange") else "",
+        reserved={name: address for name, address in reserved.items() if not name.startswith(GAP)},
+    )

@@ -1,0 +1,175 @@
+"""Adopting a running server, staying adopted, and the way back."""
+
+import pytest
+from tests.lab.adoption.server import Server
+from tests.lab.host_uplink.judge import _get_all
+
+from plait.lab.errors import CommandError
+from plait.lab.storage import wait_served
+from plait.lab.waiting import wait_until
+
+
+def test_adoption_and_its_undo_keep_processes_addresses_names_and_ports(h1: Server):
+    h1.network("web", "--label=owner=me")
+    h1.run("front", "web", "-p8080:80", "--network-alias=www")
+    h1.run("stopped", "web", "--network-alias=job")
+    h1.run("db", "web", "-p127.0.0.1:5432:80")
+    h1.docker("stop", "stopped")
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    assert traffic["far reaches port 8080"]
+    assert not traffic["far reaches port 5432"]
+
+    h1.adopt("--all")
+    assert h1.drivers() == {"web": "plait"}
+    assert h1.settings() == settings
+    h1.assert_traffic(traffic)
+
+    h1.adopt("--undo", "web")
+    assert (h1.settings(), h1.bridges()) == (settings, bridges)
+    h1.assert_traffic(traffic)
+    h1.docker("start", "stopped")
+
+
+@pytest.mark.slow
+def test_a_network_stays_adopted_over_a_prune_and_a_reboot(h1: Server, tmp_path):
+    file = h1.project(tmp_path / "blog", {"app": {"restart": "always"}, "db": {"restart": "always"}})
+    h1.adopt("--project-name=blog")
+    networks, subnets = h1.in_plait(), h1.subnets("blog_default")
+    assert "none" in h1.adopt("--project-name=blog")
+    for pause, resume in ((["stop"], ["start"]), (["down"], ["up", "--detach"])):
+        h1.engine.compose(file, *pause)
+        assert "blog_default" in h1.docker("network", "prune", "--force")
+        wait_until(lambda: {"blog_default", "plait-reserved"} <= h1.networks().keys(), "the network is back")
+        h1.engine.host.ask("adopted")
+        h1.network("newer")
+        assert h1.subnets("newer") != subnets
+        h1.engine.compose(file, *resume)
+        h1.docker("exec", "blog-app-1", "wget", "-qO-", "db")
+    h1.reboot()
+    wait_until(lambda: len(h1.engine.namespaces()) == 2, "both run again", timeout_s=60)
+    wait_until(lambda: h1.reaches("blog-app-1", h1.address("blog-db-1", "blog_default")), "db answers")
+    assert (h1.drivers()["blog_default"], h1.in_plait()) == ("plait", networks)
+    h1.adopt("--undo", "--project-name=blog")
+    h1.engine.compose(file, "down")
+    assert h1.drivers() == {"newer": "bridge"}
+
+
+@pytest.mark.slow
+def test_the_status_names_a_network_that_is_a_bridge_again(h1: Server):
+    h1.network("web")
+    h1.adopt("web")
+    networks = h1.in_plait()
+    h1.engine.host.kill_agent()
+    h1.engine.host.start_agent(docker=True, docker_engine="/nonexistent/docker.sock")  # It sees no event.
+    h1.lab.wait_ready("h1")
+    h1.docker("network", "rm", "web")
+    h1.network("web")
+    h1.run("app", "web")
+    h1.engine.host.kill_agent()
+    h1.start_agent()
+    wait_until(
+        lambda: "'web' was adopted, but has the driver bridge" in h1.status(), "it is named", timeout_s=40
+    )
+    h1.adopt("web")
+    assert (h1.drivers(), h1.in_plait()) == ({"web": "plait"}, networks)
+    wait_until(lambda: "was adopted" not in h1.status(), "the problem ends")
+
+
+@pytest.mark.slow
+def test_undo_and_a_prune_need_neither_the_store_nor_the_first_replica(h1: Server):
+    h1.network("web", "--label=com.docker.compose.project=blog")
+    h1.network("idle")
+    h1.run("app", "web", "-p8080:80")
+    settings, bridges = h1.settings(), h1.bridges()
+    h1.adopt("--all")
+    h1.engine.host.kill_agent()
+    (h1.engine.host.directory / "state/replica").unlink()
+    h1.start_agent()
+    h1.lab.wait_ready("h1")
+    wait_until(lambda: len(h1.engine.host.ask("adopted")["adoptions"]) == 2, "the records are back")
+    h1.lab.storage.stop()
+    try:
+        assert "idle" in h1.docker("network", "prune", "--force")
+        wait_until(lambda: h1.drivers().get("idle") == "plait", "the network is back", timeout_s=60)
+        h1.adopt("--undo", "--all")
+    finally:
+        h1.lab.storage.start()
+        wait_served(h1.lab.settings.store_url)
+    assert (h1.settings(), h1.bridges()) == (settings, bridges)
+    h1.lab.wait_ready("h1", "h2")
+
+
+@pytest.mark.slow
+def test_all_obstacles_are_named_before_anything_changes(h1: Server):
+    h1.network("fine")
+    h1.network("lonely", "--opt=com.docker.network.bridge.enable_icc=false")
+    h1.network("walled", "--opt=com.docker.network.bridge.name=walled0")
+    h1.network("odd")
+    h1.run("by-id", h1.networks()["odd"]["Id"])
+    h1.run("grouped", "odd", "--label=plait.groups=missing")
+    h1.run("vpn", "fine", "--cap-add=NET_ADMIN", "-p80")
+    networks, rule = h1.networks(), ("DOCKER-USER", "-i", "walled0", "-j", "DROP")
+    h1.engine.host.run("iptables", "-I", *rule)
+    try:
+        output = h1.adopt("--all", status=1)
+    finally:
+        h1.engine.host.run("iptables", "-D", *rule)
+    for text in ("enable_icc", "by its id", "'missing'", "would miss network walled", "4 obstacles"):
+        assert text in output
+    output = h1.adopt("--all", "--except=lonely", "--except=odd", "--dry-run")
+    for text in ("'vpn' loses any routes", "another random host port", "bridge.name"):
+        assert text in output
+    assert (h1.networks(), h1.in_plait()) == (networks, {})
+
+
+@pytest.mark.slow
+def test_a_refusal_of_the_driver_restores_the_bridge(h1: Server):
+    h1.network("web")
+    h1.run("good", "web", "-p8080:80")
+    h1.run("bad", "name=web,driver-opt=plait.groups=missing")
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    assert "network 'web' is as it was, because container 'bad'" in h1.adopt("web", status=1)
+    assert (h1.settings(), h1.bridges(), h1.in_plait()) == (settings, bridges, {})
+    h1.assert_traffic(traffic)
+
+
+@pytest.mark.slow
+def test_crashing_paused_and_guest_containers_come_along(h1: Server):
+    h1.network("web")
+    h1.run("owner", "web", command=("sleep", "600"))
+    h1.run("guest", "container:owner")
+    h1.run("paused", "web")
+    h1.docker("pause", "paused")
+    h1.run("crashing", "web", "--restart=always", "--network-alias=loop", command=("sh", "-c", "exit 1"))
+    address = h1.address("owner", "web")
+    for options in ((), ("--undo",)):
+        h1.adopt("web", *options)
+        assert _get_all({"guest": (h1.engine.host.namespace, address, 80)})
+        shown = h1.containers()
+        assert shown["paused"]["State"]["Paused"]
+        assert shown["crashing"]["State"]["Running"]
+        assert "loop" in shown["crashing"]["NetworkSettings"]["Networks"]["web"]["Aliases"]
+    h1.docker("unpause", "paused")
+
+
+@pytest.mark.slow
+def test_the_range_and_the_subnets_stay_reserved(h1: Server):
+    subnets = "--subnet=10.7.0.0/24", "--ip-range=10.7.0.128/25", "--ipv6", "--subnet=fd00:7::/64"
+    h1.network("web", *subnets)
+    h1.run("fixed", "web", "--ip=10.7.0.2")
+    h1.adopt("web")
+    h1.run("new", "web")
+    assert int(h1.address("new", "web").rpartition(".")[2]) >= 128
+    with pytest.raises(CommandError, match="overlaps"):
+        h1.network("other", "--ipv6", "--subnet=fd00:7::/64")
+
+
+@pytest.mark.slow
+def test_ports_stay_closed_for_ipv6_if_docker_has_no_proxy(h1: Server):
+    h1.configure({}, "--userland-proxy=false")
+    h1.network("web")
+    h1.run("app", "web", "-p8080:80")
+    traffic = h1.traffic()
+    assert not traffic["far by IPv6 reaches port 8080"]
+    h1.adopt("web")
+    h1.assert_traffic(traffic)

@@ -1,0 +1,64 @@
+"""The calls of deployment tools leave a project on Plait. $PLAIT_TEST_COMPOSE names another Compose."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+from tests.lab.adoption.server import Server
+
+from plait.lab.engine import COMPOSE
+from plait.lab.errors import CommandError
+
+pytestmark = pytest.mark.slow
+
+_UP = ("up", "-d")
+_CALLS = {
+    "Dockge": ("blog", (*_UP, "--remove-orphans")),
+    "Ansible": ("/", ("--ansi=never", "--project-directory={}/blog", *_UP, "--no-color")),
+    "systemd": ("blog", ("down",), _UP),
+    "cron": ("/", ("--project-directory={}/blog", "ps"), ("--project-directory={}/blog", "restart")),
+    "docker-rollout": ("blog", (*_UP, "--scale=app=2", "--no-recreate", "app"), _UP),
+    "Komodo": ("blog", ("-p", "blog", "-f", "compose.yaml", "--env-file=.env", *_UP)),
+    "Portainer": ("/", ("-p", "blog", "down", "-v"), ("-p", "blog", "-f", "{}/fresh/compose.yaml", *_UP)),
+    "Dokploy": ("fresh", ("-p", "blog", "-f", "./compose.yaml", *_UP, "--build", "--remove-orphans")),
+    "Coolify": ("/", ("-p", "blog", "--project-directory={}/fresh", *_UP, "--force-recreate")),
+}
+"""The folder of each tool, and its calls of Compose."""
+
+
+def test_no_way_to_call_compose_returns_to_a_bridge(h1: Server, tmp_path):
+    def compose(folder, call):
+        command = os.environ.get("PLAIT_TEST_COMPOSE", COMPOSE), *(word.format(tmp_path) for word in call)
+        subprocess.run(command, cwd=tmp_path / folder, env=os.environ | h1.engine.env, check=True, timeout=90)
+
+    def assert_is_on_plait(tool):
+        assert {name: shown["Id"] for name, shown in h1.networks().items()} == networks, tool
+        app = next(name for name in h1.containers() if "app" in name)
+        assert h1.docker("exec", app, "wget", "-qO-", "db"), tool
+
+    h1.engine.compose(h1.project(tmp_path / "blog", {"app": {}, "db": {}}), "down")
+    compose("blog", _UP)
+    settings = h1.settings()
+    h1.adopt("--project-name=blog")
+    networks = {name: shown["Id"] for name, shown in h1.networks().items()}
+    assert (h1.drivers(), os.listdir(tmp_path / "blog")) == ({"blog_default": "plait"}, ["compose.yaml"])
+    compose("blog", _UP)
+    assert h1.settings() == settings
+
+    (tmp_path / "blog/.env").write_text("VERSION=2\n")
+    shutil.copytree(tmp_path / "blog", tmp_path / "fresh")
+    for tool, (folder, *calls) in _CALLS.items():
+        for call in calls:
+            compose(folder, call)
+        assert_is_on_plait(tool)
+
+    old = h1.containers()["blog-db-1"]
+    h1.docker("rm", "--force", "blog-db-1")
+    endpoints = {"EndpointsConfig": old["NetworkSettings"]["Networks"]}
+    copy = old["Config"] | {"HostConfig": old["HostConfig"], "NetworkingConfig": endpoints}
+    h1.docker("start", h1.engine.ask("POST", "/containers/create?name=blog-db-1", copy)["Id"])
+    assert_is_on_plait("Watchtower")
+    with pytest.raises(CommandError, match="already exists"):
+        h1.network("blog_default")
+    assert_is_on_plait("Kamal")
