@@ -14,7 +14,7 @@ from plait.model.entities import FixedAddress, LiveHost, Network
 from plait.model.external import HostSnatAddresses, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.services import BackendHealth, ServicePort
+from plait.model.services import BackendHealth, Declaration, ServicePort
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Number, Uplinks, ViewRecord
 from plait.model.view.view import SHARED_ZONE
@@ -44,6 +44,7 @@ def health(port: str, *, is_alive: bool) -> BackendHealth:
 CHANGES = [
     *of(PUBLISHED),
     *of(backend(A, 0), backend(A, 0, is_draining=True), backend(A, 2)),
+    *of(replace(backend(A, 0), declared=Declaration(ports=SHOP.ports))),
     *of(backend(B, 1), backend(B, 1, is_draining=True), backend(B, 3)),
     *of(at(*MACHINE, slot=4), replace(at(*MACHINE), ports=(ServicePort(Protocol.TCP, 80, 9000),))),
     *of(at(A.ip, slot=5)),

@@ -35,13 +35,14 @@ from typing import Literal, NamedTuple, TypeVar
 
 from plait.apps import address_backends
 from plait.apps.affinity import ClientTable, client_table
+from plait.apps.backend_failover import with_failover
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
 from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED, networks_of_clients
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
@@ -80,7 +81,7 @@ def service(lens: Lens, id: str) -> Iterator[Flow]:
             yield from _asked(vni, address, ports)
 
 
-def backends(lens: Lens, id: str) -> Iterator[Flow]:
+def backends(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Balance new connections over a service's backends, IPv4 and IPv6.
 
     Separate from `service`, whose flows stay as they are when a backend is added or removed.
@@ -104,7 +105,7 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
             for each in ports
         }
         for numbered, by_slot in by_port.items():
-            yield from _chosen(service, numbered, by_slot, address)
+            yield from _chosen(lens, service, numbered, by_slot, address)
         yield from _in_fragments(service, by_port, address, is_certain=is_certain)
         yield from _hairpins(here, ports, address)
 
@@ -221,16 +222,25 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
 
 
 def _chosen(
-    service: Service, numbered: _NumberedPort, by_slot: list[Target | None], address: str
-) -> Iterator[Flow]:
+    lens: Lens, service: Service, numbered: _NumberedPort, by_slot: list[Target | None], address: str
+) -> Iterator[Flow | Group]:
     """A new connection's backend."""
     if not by_slot:
         return
     port, number, clients = numbered
-
-    def to_backend(target: Target) -> bytes:
-        return _translated(target.address, target.port, port.number, clients.remember(target.slot))
-
+    paths = {
+        target.slot: _translated(target.address, target.port, port.number, clients.remember(target.slot))
+        for target in filter(None, by_slot)
+    }
+    paths, failover = with_failover(
+        lens,
+        lens.backends(service.id),
+        paths,
+        table=Table.OTHER_BACKEND,
+        number=number,
+        version=version_of(address),
+    )
+    yield from failover
     yield from clients.flows(version_of(address))
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
     # A hash reads the source port, so the datapath has no cached flow for any new connection.
@@ -241,7 +251,7 @@ def _chosen(
     for slot, target in enumerate(by_slot):
         if target is not None:
             of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-            yield flow(Table.SLOT, 100, of_slot, to_backend(target))
+            yield flow(Table.SLOT, 100, of_slot, paths[target.slot])
     # A remembered slot may be a higher one, which is gone.
     if None not in by_slot and not clients.number:
         return
@@ -251,7 +261,7 @@ def _chosen(
     yield flow(Table.SLOT, 50, match(**ip, **SERVICE.is_(number)), again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-        yield flow(Table.OTHER_BACKEND, 100, of_slot, to_backend(target))
+        yield flow(Table.OTHER_BACKEND, 100, of_slot, paths[target.slot])
 
 
 def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:

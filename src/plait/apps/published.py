@@ -45,6 +45,7 @@ from typing import NamedTuple
 
 from plait.apps import address_backends, nat_exceptions
 from plait.apps.affinity import client_table
+from plait.apps.backend_failover import with_failover
 from plait.apps.balance import Target, dealt, hashed, is_here, is_living, second_choice, taking_of, target_of
 from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
@@ -54,7 +55,7 @@ from plait.apps.router_rules import NO_PORT
 from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER, SERVICE
@@ -262,7 +263,7 @@ class _PublishedService(NamedTuple):
         )
 
 
-def published_service(lens: Lens, id: str) -> Iterator[Flow]:
+def published_service(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows of a port that is published for a service."""
     publication = lens.publication(id)
     if publication is None or publication.service is None:
@@ -283,7 +284,7 @@ def published_service(lens: Lens, id: str) -> Iterator[Flow]:
             yield from receiver.from_other_hosts(lens, publication.protocol) if receiver else ()
 
 
-def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow]:
+def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow | Group]:
     publication, service, external, number, _ = published
     front = public_address(lens, publication, version)
     zone = lens.shared_zone(f"published/{external.id}")
@@ -337,7 +338,7 @@ def _narrowest(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> N
 
 def _chosen(
     lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], address: str, zone: int
-) -> Iterator[Flow]:
+) -> Iterator[Flow | Group]:
     eth_type = ETH_TYPES[version_of(address)]
     of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
@@ -357,23 +358,34 @@ def _chosen(
         for priority, which, choice in _choices(published, len(by_slot), basis=0):
             by_hash = instructions(apply(choice, clients.recall()), goto(Table.ENTER_SLOT))
             yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
-    ways: dict[Target, bytes | None] = {}
+    paths: dict[int, bytes] = {}
     for backend, target, receiver in receivers:
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
         remembered = set_field("ct_mark", BALANCED | target.slot, BALANCED | 0xFFFF)
         remembered += set_field("ct_label", label := mark_of(backend.key))
         commit = clients.remember(target.slot) + ct(remembered, commit=True, zone=zone)
-        ways[target] = receiver.path(lens, commit) if receiver else None
+        if receiver and target in by_slot and (path := receiver.path(lens, commit)) is not None:
+            paths[target.slot] = path
         keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
         kept = receiver.path(lens) if receiver and keeps_connections else None
         if kept is not None:
             yield flow(Table.ENTER_SLOT, 300, match(**of_port, ct_label=label), kept)
-        for slot in backend.slots:
-            of_slot = {**of_port, **LINK.is_(slot)}
-            if target in by_slot and (way := ways[target]) is not None:
-                yield flow(Table.ENTER_SLOT, 100, match(**of_slot), way)
-            elif kept is not None:
-                yield flow(Table.ENTER_SLOT, 200, match(**of_slot, **_CHOSEN, ct_label=0), kept)
+            for slot in () if target.slot in paths else backend.slots:
+                yield flow(
+                    Table.ENTER_SLOT, 200, match(**of_port, **LINK.is_(slot), **_CHOSEN, ct_label=0), kept
+                )
+    paths, failover = with_failover(
+        lens,
+        backends,
+        paths,
+        table=Table.ENTER_OTHER_SLOT,
+        number=published.number,
+        version=version_of(address),
+    )
+    yield from failover
+    for slot, taker in enumerate(by_slot):
+        if taker is not None and taker.slot in paths:
+            yield flow(Table.ENTER_SLOT, 100, match(**of_port, **LINK.is_(slot)), paths[taker.slot])
     # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
     if by_slot:
         others = second_choice(published.service, published.port, by_slot)
@@ -381,7 +393,7 @@ def _chosen(
             again = instructions(apply(choice, clients.choose_anew()), goto(Table.ENTER_OTHER_SLOT))
             yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
         for slot, target in enumerate(others):
-            if (way := ways[target]) is not None:
+            if (way := paths.get(target.slot)) is not None:
                 yield flow(Table.ENTER_OTHER_SLOT, 100, match(**of_port, **LINK.is_(slot)), way)
 
 

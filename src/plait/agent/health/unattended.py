@@ -15,8 +15,8 @@ store is unavailable.
 Rule 5: an agent that gossips and starts without the store probes the hosts of its state cache, because gossip
 has no verdict on a host that it has never heard.
 
-Limits: the timer is reset when this agent starts. Dead backends of such a host go unnoticed, because its
-agent made the health checks.
+Limits: the timer is reset when this agent starts. Such a host makes no health checks: its switch notices only
+the containers that have ended (`apps/backend_failover.py`).
 
 A member may write only its own records. Because of rule 2, a revoked host can't extend its stay.
 """
