@@ -275,6 +275,8 @@ class Driver:
     async def run(self) -> None:
         """Run until `stop` or `restart`. All parts have ended then, and write no records any more."""
         supervisor = Supervisor(self.engine.faults, on_failure=self._on_part_failure, restart=self.restart)
+        for caller in (self.engine, self.own.records, self.parts, self.parts.punts):
+            caller.on_failure = supervisor.contain
         await supervisor.run(self.parts.as_added, until=self._stopped)
 
     async def _stopped(self) -> None:
@@ -313,8 +315,7 @@ class Driver:
 
     def _on_host_name_claim(self, is_ours: bool) -> None:
         """Without its name, the driver changes nothing at the start, and later writes no records."""
-        for part in self.parts:
-            part.allow_writes(is_ours)
+        self.parts.notify(Part, lambda part: part.allow_writes(is_ours))
         if is_ours:
             self.engine.gate.mark_complete(NAME)
 
@@ -360,8 +361,10 @@ class Driver:
         self._leaves_by = underlay, bridge
         for shaper in self.parts.of(UnderlayPart):
             underlay = shaper.fit_underlay(underlay)
-        for user in self.parts.of(UnderlayPart):
-            user.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE)
+        self.parts.notify(
+            UnderlayPart,
+            lambda user: user.use_datapath(underlay, is_userspace=bridge.datapath_type == USERSPACE),
+        )
         offloads = (OFFLOADS,) if self.config.offload and bridge.datapath_type != USERSPACE else ()
         here = LiveHost(
             name=self.config.host,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from time import monotonic
 from typing import Generic, TypeVar
 
-from plait.agent.faults import Components, Faults
+from plait.agent.faults import Components, Faults, OnFailure, raise_again
 from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
@@ -136,6 +136,7 @@ class Engine:
         self.received_at: dict[str, float] = {}
         self.on_endpoint: Callable[[str, Endpoint | None], None] = lambda port, endpoint: None
         self.on_compiled: Callable[[Touched], None] = lambda touched: None
+        self.on_failure: OnFailure = raise_again
         self._remember = remember
         self._watchers: list[tuple[Watcher, frozenset[KeyKind], bool]] = []
         self._behind: dict[Key, None] = {}
@@ -194,7 +195,10 @@ class Engine:
             if kinds and kinds.isdisjoint(touched):
                 continue
             if keys := dirty if wants_endpoints else others:
-                watcher(keys)
+                try:
+                    watcher(keys)
+                except Exception as error:
+                    self.on_failure(watcher, error)
 
     def open_gate(self) -> None:
         """The view is complete: compile all of it, then open; from now on every change is compiled."""

@@ -51,6 +51,14 @@ class Components:
         return tuple(fault.of("host", host) for faults in self._details.values() for fault in faults)
 
 
+OnFailure = Callable[[object, Exception], None]
+"""Gets a part or a callback, and its exception. It raises that again if the caller must not go on."""
+
+
+def raise_again(source: object, error: Exception) -> None:
+    raise error
+
+
 class Faults:
     """Problems by their source, until they are cleared. `on_change` gets those to report, errors first."""
 

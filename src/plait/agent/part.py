@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from plait.agent.api.calls import Handler
+from plait.agent.faults import OnFailure, raise_again
 from plait.agent.punts.dispatch import Onward, Punts, PuntService
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
@@ -205,6 +206,7 @@ class Parts:
         self.handlers: dict[str, Handler] = {}
         self.punts = Punts({})
         self.switch_only: list[SwitchOnly] = []
+        self.on_failure: OnFailure = raise_again
         self._in_turn: list[Part] = []
         self.add(*parts)
 
@@ -239,6 +241,15 @@ class Parts:
     def of(self, role: type[P]) -> list[P]:
         """Return the parts that have a role, in their turns."""
         return [part for part in self if isinstance(part, role)]
+
+    def notify(self, role: type[P], call: Callable[[P], object]) -> None:
+        """Call the parts that have a role, in their turns. One that fails does not hinder the next."""
+        for part in self._in_turn:
+            try:
+                if isinstance(part, role):
+                    call(part)
+            except Exception as error:
+                self.on_failure(part, error)
 
     def overriding(self, role: type[P], method: Callable[..., object]) -> list[P]:
         """Return the parts that have their own version of a role's method."""

@@ -5,6 +5,8 @@ Rule 2: the part may have dropped the work that it had begun, so the driver rest
 and the fault lasts until then. A part that only observes has no such work.
 Rule 3: the exception of a vital part ends the driver at once. Its dropped work could be a removed rule, and
 what closes never waits.
+Rule 4: a callback runs in another part's task, but its exception counts as that of its own part. The
+callbacks of the fast path are vital, because they end what a removed rule has admitted.
 """
 
 import asyncio
@@ -14,7 +16,7 @@ import structlog
 
 from plait.agent.faults import Faults
 from plait.agent.log import without_passwords
-from plait.agent.part import Part
+from plait.agent.part import CachePart, Part, Turn
 from plait.model import fault_kinds
 from plait.retry import Retry
 
@@ -38,6 +40,19 @@ class Supervisor:
         self._on_failure = on_failure
         self._restart = restart
         self._has_dropped_work = asyncio.Event()
+        self._failed_callbacks: set[str] = set()
+
+    def contain(self, source: object, error: Exception) -> None:
+        """See `OnFailure`. Nothing repeats a callback, so its fault lasts until the driver restarts."""
+        owner = getattr(source, "__self__", source)
+        is_fast_path = isinstance(owner, CachePart) and owner.turn is Turn.DATAPATH
+        if is_fast_path or (isinstance(owner, Part) and owner.is_vital):
+            raise error
+        name = getattr(owner, "__qualname__", type(owner).__name__)
+        if name not in self._failed_callbacks:
+            self._failed_callbacks.add(name)
+            log.error("part failed, the agent goes on", part=name, exc_info=error)
+            self._note_dropped_work(f"callback of {name}", name, error_text(error))
 
     async def run(self, parts: Iterable[Part], until: Callable[[], Awaitable[None]]) -> None:
         """Run the parts until `until` returns. Raises an ExceptionGroup with the error of a vital part."""
@@ -69,9 +84,12 @@ class Supervisor:
             if part.only_observes:
                 self._faults.set(source, fault_kinds.FAILED_OBSERVER(part=name, error=text))
             else:
-                self._faults.set(source, fault := fault_kinds.FAILED_PART(part=name, error=text))
-                self._has_dropped_work.set()
-                self._on_failure(fault.text)
+                self._note_dropped_work(source, name, text)
+
+    def _note_dropped_work(self, source: str, part: str, error: str) -> None:
+        self._faults.set(source, fault := fault_kinds.FAILED_PART(part=part, error=error))
+        self._has_dropped_work.set()
+        self._on_failure(fault.text)
 
     def _recovered(self, part: Part, source: str) -> None:
         if part.only_observes:

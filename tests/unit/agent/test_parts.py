@@ -19,6 +19,7 @@ from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.features.wiring import EXTENSIONS
 from plait.flows.punt import Punt
+from plait.model.view.records import Key
 from plait.store.memory import MemoryStore
 
 
@@ -96,3 +97,48 @@ def test_all_services_for_a_reason_get_the_packet_and_the_first_answer_counts() 
     parts = Parts(Answering(None), Answering(b"first"), Answering(b"second"))
     assert parts.punts.answer(Punt.NEIGHBOUR, None) == b"first"
     assert received == [None, b"first", b"second"]
+
+
+class Failing(Part):
+    def fail(self, *arguments: object) -> None:
+        raise KeyError("mistake")
+
+
+@pytest.mark.parametrize("caller", ["view", "replica", "driver"])
+async def test_the_exception_of_a_callback_is_a_fault_unless_its_part_is_vital(
+    tmp_path: Path, caller: str
+) -> None:
+    failing, later = Failing(), Added()
+    with closing(DiskView(tmp_path / "view")) as disk:
+        driver = Driver(
+            Config(host="h1", state_dir=tmp_path),
+            MemoryStore(),
+            vtep=Vtep("192.0.2.1"),
+            access=LocalSwitch(f"unix:{tmp_path}/db.sock", f"unix:{tmp_path}/bridge.sock"),
+            last_view=disk,
+            boot="",
+            extensions=[lambda driver: [failing, later]],
+        )
+        match caller:
+            case "view":
+                driver.engine.on_dirty(failing.fail)
+            case "replica":
+                driver.own.records.watchers.append(failing.fail)
+            case "driver":
+                failing.allow_writes = failing.fail
+
+        def call_back() -> None:
+            driver.engine.notify_watchers({Key("network", "n")})
+            driver.own.records.note("test", "vital", failing.is_vital)
+            driver._on_host_name_claim(True)
+
+        async with asyncio.timeout(30), running(driver.run()):
+            await later.may_write.wait()
+            call_back()
+            assert "part Failing has failed (KeyError: 'mistake')" in " ".join(
+                p.text for p in driver.engine.faults.reported
+            )
+            failing.is_vital = True
+            with pytest.raises(KeyError, match="mistake"):
+                call_back()
+            failing.is_vital = False

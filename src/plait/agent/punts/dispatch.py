@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 import structlog
 
+from plait.agent.faults import OnFailure, raise_again
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, NEXT_HOP, OUT_PORT, QUESTION, ROUTER
@@ -81,6 +82,7 @@ class Punts:
         self.on_sample: Callable[[PacketIn], None] = lambda packet: None
         self.on_paused: Callable[[OpenFlowConnection, PacketIn, Punted], None] = lambda *_: None
         self.on_punt: Callable[[int, int], None] = lambda reason, ofport: None
+        self.on_failure: OnFailure = raise_again
         self._taken = 0
         self.answered = 0
         self.refused = 0
@@ -114,6 +116,9 @@ class Punts:
         except MalformedMessage as error:
             self.refused += 1
             log.debug("packet refused", reason=str(error))
+            return
+        except Exception as error:
+            self.on_failure(self, error)
             return
         if isinstance(answer, Onward):
             self.answered += 1

@@ -14,6 +14,7 @@ from typing import TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
+from plait.agent.faults import OnFailure, raise_again
 from plait.agent.replica import scope
 from plait.agent.replica.pending import Pending, belongs_to, followed_key
 from plait.agent.replica.services import with_backends
@@ -59,6 +60,7 @@ class ReplicaRecords(MemoryStore):
         self.stored: dict[str, Records] = {}
         self.pending: dict[str, Pending] = {}
         self.watchers: list[Callable[[Collection[str]], None]] = []
+        self.on_failure: OnFailure = raise_again
         self._disk = disk
         self._notes: Records = {}
         self._announced: defaultdict[str, dict[str, Records]] = defaultdict(dict)
@@ -255,7 +257,10 @@ class ReplicaRecords(MemoryStore):
                     self._reached = None
         self._derive({self._service_folder(key) or key for key in changed})
         for watcher in self.watchers if entries else ():
-            watcher(changed)
+            try:
+                watcher(changed)
+            except Exception as error:
+                self.on_failure(watcher, error)
 
     def _named_by(self, key: str) -> Iterator[str]:
         """A record counts until its removal is stored, because the container or network may return."""

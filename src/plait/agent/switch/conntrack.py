@@ -77,8 +77,7 @@ class Conntrack:
             try:
                 return await _delete_in_switch(connection, gone)
             finally:
-                for part in self._parts.of(CachePart):
-                    part.connections_deleted()
+                self._parts.notify(CachePart, lambda part: part.connections_deleted())
 
 
 async def conntrack_usage(rundir: str, *, is_userspace: bool) -> tuple[int, int] | None:

@@ -280,8 +280,7 @@ class SwitchDatabase(Part):
         self._engine.change(changes)
 
     def _use_ports(self, devices: Mapping[str, str | None]) -> None:
-        for part in self._parts.of(DevicePart):
-            part.use_ports(devices)
+        self._parts.notify(DevicePart, lambda part: part.use_ports(devices))
 
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:
@@ -327,9 +326,8 @@ class SwitchDatabase(Part):
             changes += self._tunnels.update(change.tunnel_ofports)
         if change.uplink_ofports is not None:
             changes.append(self._uplinks_change(change.uplink_ofports))
-        if change.uplink_devices is not None:
-            for part in self._parts.of(UnderlayPart):
-                part.use_uplinks(change.uplink_devices)
+        if (devices := change.uplink_devices) is not None:
+            self._parts.notify(UnderlayPart, lambda part: part.use_uplinks(devices))
         if change.services_ofport is not None:
             changes.append(self._host_services(change.services_ofport or None))
         if change.uplink_problems is not None:

@@ -100,8 +100,7 @@ class CachedFlows(UnderlayPart):
             took_s.append(clock() - began)
             self._switch.flushed = sent
             if not self._switch.is_cache_stale:
-                for part in self._parts.of(CachePart):
-                    part.cache_flushed()
+                self._parts.notify(CachePart, lambda part: part.cache_flushed())
             reconnect.connected()
             await asyncio.sleep(PAUSE * min(took_s))
 

@@ -98,8 +98,7 @@ class FlowProgramming(Part):
             except (SwitchUnavailable, SwitchRefused) as error:
                 reason = str(error)
             self._engine.components.set(COMPONENT, reason)
-            for part in self._parts.of(ConnectionPart):
-                part.switch_lost()
+            self._parts.notify(ConnectionPart, lambda part: part.switch_lost())
             if reconnect.is_new(reason):
                 log.warning("switch lost, connecting again", reason=reason)
 
@@ -135,8 +134,7 @@ class FlowProgramming(Part):
                 finally:
                     self._engine.switch_rests.set()
             self._engine.components.set(COMPONENT, state := self._refusals() or "ok")
-            for part in self._parts.of(ConnectionPart):
-                part.serving(state)
+            self._parts.notify(ConnectionPart, lambda part: part.serving(state))
             self._notify_confirmed()
             await self._engine.work.wait()
             self._engine.work.clear()
@@ -160,8 +158,7 @@ class FlowProgramming(Part):
             self._repair_flow(event)
         if self._switch.connection is None:
             self._switch.connection = connection
-            for part in self._parts.of(ConnectionPart):
-                part.switch_connected()
+            self._parts.notify(ConnectionPart, lambda part: part.switch_connected())
         log.info(
             "switch connected",
             flows=len(flows),
@@ -209,8 +206,7 @@ class FlowProgramming(Part):
         self._engine.switch.refused(reasons)
 
     def _notify_confirmed(self) -> None:
-        for part in self._parts:
-            part.confirmed()
+        self._parts.notify(Part, lambda part: part.confirmed())
 
     async def _undo_foreign_changes(self, connection: OpenFlowConnection) -> None:
         """Log and undo changes that other programs make to our flows."""
