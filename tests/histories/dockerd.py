@@ -19,6 +19,7 @@ import json
 from collections import Counter
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from plait.frontends.docker.protocol import GENERIC, MAC, PUBLISHED
 from plait.frontends.http import HttpError
@@ -83,7 +84,8 @@ class Container:
 class Dockerd:
     """`plugin(path, body)` answers calls. `on_running` gets a container before its first packet."""
 
-    def __init__(self, chance, plugin, on_running, version):
+    def __init__(self, chance, plugin, on_running, version, root=None):
+        self.root = root
         self.chance, self.plugin, self.on_running, self.version = chance, plugin, on_running, version
         self.containers, self.networks, self.pools = {}, {}, {}
         self.forgotten, self.programmed = set(), set()
@@ -162,7 +164,7 @@ class Dockerd:
         async with container.lock:
             if container.state == "running" or container.id not in self.containers:
                 return
-            container.sandbox, container.error = f"/run/docker/netns/{self.new_id()[:12]}", ""
+            container.sandbox, container.error = self._new_sandbox(container), ""
             try:
                 for network in container.networks:
                     await self._connect(container, network)
@@ -223,6 +225,14 @@ class Dockerd:
         for container in self.containers.values():
             container.state, container.endpoints = "exited", {}
         self.spawn(self._boot(running))
+
+    def _new_sandbox(self, container):
+        id = self.new_id()
+        if self.root is not None:
+            (folder := Path(self.root, "network/files")).mkdir(parents=True, exist_ok=True)
+            with (folder / "local-kv.db").open("a") as database:
+                database.write(f'\0{{"ID":"{id}","Cid":"{container.id}","Eps":null}}')
+        return f"/run/docker/netns/{id[:12]}"
 
     async def _boot(self, containers):
         await asyncio.gather(*map(self.start, containers))
@@ -313,6 +323,8 @@ class Dockerd:
 
     async def _answer(self, path):
         match path:
+            case ["info"]:
+                return {"DockerRootDir": self.root or ""}
             case ["networks"]:
                 return [{"Id": id, "Name": name} for name, id in self.networks.items()]
             case ["containers", "json"]:

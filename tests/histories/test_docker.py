@@ -7,6 +7,7 @@ import asyncio
 import os
 import random
 from contextlib import asynccontextmanager, suppress
+from tempfile import TemporaryDirectory
 
 import pytest
 from tests.histories.dockerd import Dockerd, Links, Refused
@@ -56,13 +57,13 @@ class Agent:
     """The real frontend. It is killed by taking its disk, links and store away, so it can't clean up."""
 
     def __init__(self, host):
-        self.link, self.links, self.engine = Link(host.intent.store), Links(), Engine("h1")
+        self.link, self.links, self.engine = Link(host.intent.store), Links(), Engine(host.name)
         self.links.devices = host.devices
-        self.own = OwnPorts(self.link, "h1", self.engine.faults, host.disk, has_gossip=True)
+        self.own = OwnPorts(self.link, host.name, self.engine.faults, host.disk, has_gossip=True)
         feed = IntentFeed(self.link, self.engine, Interest(), lambda reason: None, replica=self.own.replica)
         self.engine.gate.open()
         site = Site(
-            Config(host="h1"),
+            Config(host=host.name),
             self.own,
             self.engine,
             host.switch,
@@ -72,7 +73,7 @@ class Agent:
         )
         attachments = Attachments(site)
         self.plugin = DockerPlugin(site, attachments)
-        self.plugin._engine._socket = host.docker
+        self.plugin._engine._socket = self.plugin._containers._engine._socket = host.docker
         self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
         parts = (self.own, feed, attachments, attachments.containers)
         self.tasks = [*map(asyncio.create_task, (*(part.run() for part in parts), self.plugin.follow()))]
@@ -92,14 +93,20 @@ class Agent:
             task.cancel() or task.result()
 
     def ports(self):
-        return {port.mac: port for port in self.own.records.find_all(Port, keys.bound.prefix("h1"))}
+        return {
+            port.mac: port
+            for port in self.own.records.find_all(Port, keys.bound.prefix(self.own.records.host))
+        }
 
 
 class Host:
-    def __init__(self, intent, chance, groups, version):
+    def __init__(self, intent, chance, groups, version, name="h1", root=None):
+        self.name = name
         self.intent, self.groups, self.disk, self.devices = intent, groups, Disk(), {}
         self.switch = Switch()
-        self.docker = Dockerd(chance, lambda *call: self.agent.answer(*call), self.check_filter, version)
+        self.docker = Dockerd(
+            chance, lambda *call: self.agent.answer(*call), self.check_filter, version, root
+        )
         self.agent, self.is_cut = Agent(self), False
 
     def restart_agent(self):
@@ -175,13 +182,15 @@ async def docker_host(chance, version=28):
     await egress.enable_host_uplink(intent.store)
     jail = await intent.groups.create("jail", isolated=True)
     groups = {None: (), "jail": (jail.id,), "missing": (await closed_group(intent),)}
-    host = Host(intent, chance, groups, version)
+    root = TemporaryDirectory()
+    host = Host(intent, chance, groups, version, root=root.name)
     try:
         await host.docker.create_network("back", "10.1.0.0/24")
         await host.docker.create_network("front", "10.2.0.0/24")
         await asyncio.sleep(2)
         yield host
     finally:
+        root.cleanup()
         host.agent.kill()
 
 

@@ -150,3 +150,18 @@ async def test_a_container_starts_in_a_new_group_that_the_watch_has_not_brought(
         host.groups["new"] = ((await host.intent.groups.create("new")).id,)
         await docker.start(container := docker.create("web", {"plait.groups": "new"}, ("back",), 0))
         assert host.agent.ports()[container.endpoints["back"]["MacAddress"]].groups == host.groups["new"]
+
+
+@on_host
+async def test_a_start_is_repeated_that_has_met_a_restart_of_the_agent(host, docker):
+    async def restart_and_repeat(path, body):
+        """Docker repeats a call that got no answer, without its body."""
+        docker.plugin = plugin
+        host.restart_agent()
+        return await plugin(path, b"")
+
+    plugin, docker.plugin = docker.plugin, restart_and_repeat
+    await docker.start(web := docker.create("web", {}, ("back",)))
+    assert "agent was restarted" in web.error
+    await host.check_settled()
+    assert web.state == "running"

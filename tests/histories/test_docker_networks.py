@@ -2,10 +2,13 @@
 
 import asyncio
 import random
+from contextlib import suppress
 from unittest.mock import patch
 
 import pytest
+from tests.histories.dockerd import Refused
 from tests.histories.test_containers import Disk, Link
+from tests.histories.test_docker import Host, docker_host
 from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 from tests.unit.frontends.test_docker_networks import Cluster
@@ -67,3 +70,48 @@ def test_the_next_agent_removes_a_network_whose_removal_has_failed():
         assert await cluster.prefixes() == {}
 
     rush(scenario())
+
+
+async def history_with_crashes(seed):
+    chance, cluster = random.Random(seed), Cluster()
+    async with docker_host(chance) as h1:
+        cluster.intent, cluster.store = h1.intent, h1.intent.store
+        await h1.intent.hosts.create("h2")
+        hosts = h1, Host(h1.intent, chance, h1.groups, 28, name="h2")
+
+        async def create(host):
+            with suppress(Refused):
+                await host.docker.create_network("web", "10.3.0.0/24")
+
+        async def remove(host):
+            with suppress(Refused):
+                await host.docker.call("DeleteNetwork", NetworkID=host.docker.networks.pop("web"))
+
+        async def crash_during(command, host):
+            await asyncio.sleep(chance.choice((0, 0.3, 6)))
+            host.docker.spawn(command(host))
+            await asyncio.sleep(chance.uniform(0, 1))
+            host.restart_agent()
+            await host.docker.finish()
+
+        async def deploy(host):
+            await crash_during(create, host)
+            if "web" not in host.docker.networks:
+                await host.docker.create_network("web", "10.3.0.0/24")
+
+        for _ in range(2):
+            await asyncio.gather(*map(deploy, hosts))
+            await asyncio.sleep(10)
+            assert await leads_to(cluster) == ["plait/host"]
+            await asyncio.gather(*(crash_during(remove, host) for host in hosts))
+            await asyncio.sleep(10)
+            assert list(await cluster.prefixes()) == ["back", "front"]
+            assert len(await h1.intent.routers.list()) == 2
+        await asyncio.gather(*(host.check_quiet() for host in hosts))
+        assert await audit(cluster.store) == []
+        hosts[1].agent.kill()
+
+
+@pytest.mark.parametrize("seed", range(sized(100, quick=4)))
+def test_a_network_has_egress_and_is_removed_although_agents_crash_at_any_step(seed):
+    rush(history_with_crashes(seed))

@@ -250,7 +250,8 @@ def _service_problem(state: ServiceState) -> Problem | None:
         for member in state.chosen
         if member.backend.port is None and member.checked_by is None and member.backend.checked_port(service)
     ]
-    if (is_served or service.orchestration is not None) and not dead and not unchecked:
+    is_retired = service.is_retired and not state.backends
+    if (is_served or is_retired or service.orchestration is not None) and not dead and not unchecked:
         return None
     project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
     named = {"service": service.name, "options": project}

@@ -142,6 +142,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
 
     On the host uplink, hosts see its endpoints' own addresses if it `is_host_routed`; the uplink's own value
     is the default for engines' new networks. `reaches_metadata`: the cloud's metadata service is not blocked.
+    `is_unfinished`: an engine has created it, and has yet to give it its egress and settings.
     """
 
     kind: ClassVar[str] = "network"
@@ -165,6 +166,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     vrf: str | None = None
     is_host_routed: bool = False
     reaches_metadata: bool = False
+    is_unfinished: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -174,7 +174,8 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
     deleted with its last backend. `is_local`: clients inside get only the backends of their own host.
     `prefers_local`: they get others only if none of these takes the connection; an older agent ignores it.
-    `sticky_ports`: those with client affinity, whatever `affinity` is.
+    `sticky_ports`: those with client affinity, whatever `affinity` is. `is_retired`: all containers that
+    declared it were removed, and it only keeps its address for the next ones.
     """
 
     kind: ClassVar[str] = "service"
@@ -195,6 +196,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
     orchestration: Orchestration | None = None
     prefers_local: bool = False
+    is_retired: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")

@@ -96,3 +96,18 @@ def test_a_service_is_in_all_networks_of_its_container_and_is_published_by_its_d
         ask = ("exec", f"in-{name}", "wget", "-qO-", "http://shop/")
         wait_until(lambda ask=ask: says(h1, *ask) == PAGE.decode(), f"the service is found in {name}")
     assert problems(lab, "h1") == "ok"
+
+
+def test_internal_networks_give_no_default_route_and_each_reaches_the_resolver(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    h1, (one, two) = engines["h1"], (network("--internal", hosts=("h1", "h2")) for _ in range(2))
+    start(engines["h2"], two, "far")
+    start(h1, one, "inside", "--link-local-ip=169.254.8.8")
+    outwards = ("exec", "inside", "sh", "-c", "ping -c 1 -W 1 198.51.100.10 2>&1; true")
+    assert "Network is unreachable" in h1.docker(*outwards)
+    wait_until(lambda: "'inside' is not reached at 169.254.8.8" in problems(lab, "h1"), "it is reported")
+    h1.docker("network", "connect", two, "inside")
+    h1.docker("network", "disconnect", one, "inside")
+    assert "Network is unreachable" in h1.docker(*outwards)
+    wait_until(lambda: says(h1, "exec", "inside", "ping", "-c", "1", "far"), "another host's name is found")

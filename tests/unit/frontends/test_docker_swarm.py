@@ -1,14 +1,18 @@
 """Addresses that managers of a swarm give, several of them on one store."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
 from plait.frontends.docker.protocol import PoolRequest
-from plait.frontends.docker.swarm import SwarmPools, called, is_swarm_pool, note
+from plait.frontends.docker.swarm import SwarmPools, SwarmServices, called, is_swarm_pool, note
+from plait.frontends.engines.containers import ContainerEndpoint, Member
+from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import Full, Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import checks
+from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
 from plait.store.memory import MemoryStore
@@ -92,3 +96,27 @@ async def test_an_option_without_effect_is_refused_unless_the_pool_is_in_use(unr
     pool = (await swarm.pool(PoolRequest(pool="10.0.0.0/24"))).id
     await swarm.request(pool, "")
     assert (await swarm.pool(request)).id == pool
+
+
+async def test_a_task_does_not_create_its_removed_service_again() -> None:
+    intent = Intent(store := MemoryStore())
+    network = (await intent.networks.create("tasks", subnets=("10.0.0.0/24",))).id
+    (subnet,) = await intent.subnets.list(network)
+    pool = (await SwarmPools(store).pool(PoolRequest(pool=subnet.prefix))).id
+    await SwarmPools(store).request(pool, "10.0.0.2")
+    docker = DockerNetwork(
+        host="h1", id="a" * 25, network=network, pools=(DockerPool(pool, subnet.id, subnet.prefix),)
+    )
+    services = SwarmServices(
+        AsyncMock(**{"virtual_address.return_value": "10.0.0.2"}), AsyncMock(**{"get.return_value": docker})
+    )
+    endpoint = ContainerEndpoint(port="p", project="default", network=network)
+    task = Member(
+        name="web.1",
+        swarm_service=ContainerSettings(service="web", ports=(ServicePort(Protocol.TCP, 80, 80),)),
+    )
+    assert (await services.virtual(intent, endpoint, task)).name == "web.tasks"
+    await SwarmPools(store).release(pool, "10.0.0.2")
+    before = (await store.get([])).revision
+    assert await services.virtual(intent, endpoint, task) is None
+    assert (await store.get([])).revision == before

@@ -5,9 +5,10 @@
 Rule 1: a new container gets an unused address while there is one, because clients may remember a used one.
 Rule 2: the host keeps as many used addresses as it has had containers at once, so all start after a reboot.
 Rule 3: an address is marked on disk before it is returned, because the store's answer may be lost.
+Rule 4: the address of a stopped container is the last choice for another, and none during an outage.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -60,6 +61,8 @@ class HeldAddresses:
         """By subnet, the most unused addresses that the host might hold when it last counted the claims."""
         self.networks = self._records.notes(_NETWORKS, bool)
         """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
+        self.reserved: Callable[[str], Collection[str]] = lambda subnet: ()
+        """Returns the last addresses of the containers that still exist in a subnet (an id)."""
 
     def add_network(self, network: Network) -> None:
         """Hold addresses in a network, until it is deleted."""
@@ -82,11 +85,13 @@ class HeldAddresses:
             return former[0]
         if not self._shares_addresses:
             free -= {fixed.address for fixed, port in self._of_removed_ports() if port.groups}
-        unused = sorted(free - used.keys(), key=addresses.number)
-        return next(
-            iter(unused or [address for address in sorted(used, key=used.__getitem__) if address in free]),
-            None,
-        )
+        if unused := free - used.keys():
+            return min(unused, key=addresses.number)
+        reserved = self.reserved(subnet.id)
+        if self._replica.outage:
+            free.difference_update(reserved)
+        choices = (address for address in used if address in free)
+        return min(choices, key=lambda address: (used[address], address in reserved), default=None)
 
     def note_use(self, port: Port, asked: Collection[str] = ()) -> None:
         """Note that a port has its addresses; `asked`: those that its container has named."""
@@ -104,7 +109,9 @@ class HeldAddresses:
             free, usage, pool = self.free(id), self._usage.get(id, _Usage()), addresses.space(subnet)
             used = [address for address in sorted(usage.used, key=usage.used.__getitem__) if address in free]
             unused = (address for address in free - usage.used.keys() if addresses.number(address) in pool)
-            kept.update(f"{id}/{address}" for address in (*unused, *used[-max(MIN_SPARES, usage.peak) :]))
+            count = max(MIN_SPARES, usage.peak)
+            stopped = list(filter(self.reserved(id).__contains__, used)) if len(used) > count else []
+            kept.update(f"{id}/{address}" for address in (*unused, *used[-count:], *stopped[-count:]))
         prefix = keys.spare.prefix(self._host)
         idle = {rest for rest in records.values(prefix) if keys.ADDRESSES + rest not in records.items}
         records.change(dict.fromkeys(prefix + rest for rest in sorted(idle - kept)))

@@ -17,6 +17,7 @@ describing      an inspected container as the record that all engines share
 dns_servers     containers with DNS servers of their own
 moved           the guard that refuses an application's services of other hosts
 service_labels  labels of a swarm's services, for the hosts of their tasks
+roster          containers until they are removed: their groups, addresses and services
 starting        the container that is starting
 refused         starts that have failed, and their repetition
 """

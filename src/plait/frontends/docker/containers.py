@@ -29,6 +29,7 @@ from plait.frontends.docker.moved import MovedProject, PlacementGuard
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.published import PublishedPorts
 from plait.frontends.docker.refused import RefusedStarts
+from plait.frontends.docker.roster import Roster, RosterEntry
 from plait.frontends.docker.service_labels import SERVICE_ID, ServiceLabels
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.engines import labels
@@ -37,6 +38,7 @@ from plait.frontends.http import HttpError
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
+from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
@@ -74,6 +76,7 @@ class ContainerFollower:
         starting: StartingContainers,
         refused: RefusedStarts,
         published: PublishedPorts,
+        roster: Roster,
     ) -> None:
         self._site = site
         self._attachments = attachments
@@ -83,6 +86,8 @@ class ContainerFollower:
         self._refused = refused
         self._published = published
         self._starting = starting
+        self._roster = roster
+        self._endpoints = endpoints
         self._reconciler = attachments.containers
         self._queue = attachments.containers.queue
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
@@ -168,6 +173,8 @@ class ContainerFollower:
             return  # The event of its start follows, or that of its end has come.
         if event.kind == "container" and "name" in event.actor.attributes:
             self._titles[id] = event.actor.attributes["name"]
+        if event.action == "destroy":
+            self._roster.put(id, None)  # At once, because its successor may need its address.
         if event.action in ("start", "die", "destroy"):
             (self._started.add if event.action == "start" else self._started.discard)(id)
             self._signals.pop(id, None)
@@ -223,9 +230,22 @@ class ContainerFollower:
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
-        for id in {*self._titles, *recorded, *self._running, *self._guests, *self._refused.losses}:
+        for id in {
+            *self._titles,
+            *recorded,
+            *self._running,
+            *self._guests,
+            *self._refused.losses,
+            *self._roster.entries,
+        }:
             self._inspect_later(id)
         self._queue.add("", self._keep_in)
+        self._queue.add("", self._note_root)
+
+    async def _note_root(self, _: str) -> bool:
+        if self._starting.has_started:
+            self._roster.note_root(await self._engine.root())
+        return True
 
     async def _inspect_stopped(self, _: str) -> bool:
         """Find the containers of refusals. This needs neither the store nor a replica."""
@@ -290,6 +310,7 @@ class ContainerFollower:
             self._starting.forget(id)
         await self._dns_servers.note(id, container)
         await self._note_guest(id, container)
+        self._roster.put(id, None if container is None else await self._roster_entry(container))
         if container is None or container.owner is not None or not container.state.running:
             self._reconciler.forget(id)
             return []
@@ -320,6 +341,25 @@ class ContainerFollower:
             for guest in sharing
             if (ours := [name for name in guest.labels if name in labels.ALL])
         ]
+
+    async def _roster_entry(self, container: Container) -> RosterEntry | None:
+        guest, before = self._guests.get(container.id), self._roster.entries.get(container.id)
+        owner = self._roster.entries.get(guest.owner) if guest else None
+        addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
+        for name, joined in container.network_settings.networks.items():
+            if docker := await self._networks.find(
+                self._networks.names.get(name) or joined.network_id or name
+            ):
+                port = await self._endpoints.port(joined.endpoint_id) if joined.endpoint_id else None
+                last = before.addresses.get(docker.network, ()) if before else ()
+                addresses[docker.network] = port.addresses if port else last
+        is_task = SERVICE_ID in container.labels
+        if not addresses or (is_task and not container.state.running):
+            return before if addresses else None  # A removed service's labels are gone before its tasks.
+        if (of_service := await self._service_labels.of(container.labels)) is None:
+            return before
+        member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
+        return RosterEntry(member, labels.workload_of(container.labels, container.title), addresses)
 
     async def _note_guest(self, id: str, container: Container | None) -> None:
         """Note whether a container is a labelled guest, and have its present and former owner inspected."""

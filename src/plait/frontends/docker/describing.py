@@ -26,6 +26,7 @@ from plait.model.fault_kinds import NO_DEFAULT_ROUTE
 from plait.model.faults import Fault
 from plait.model.messages import Message
 from plait.model.services import Readiness
+from plait.model.topology import span
 
 
 def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Readiness) -> Member:
@@ -73,6 +74,10 @@ class Describer:
                 foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
                 problems += _name_problems(container, joined)
+                for address in (joined.ipam.link_local or ()) if joined.ipam else ():
+                    if not any(span(pair.prefix).covers(span(address)) for pair in port.address_pairs):
+                        remedy = "leave out --link-local-ip, and use its address in the subnet"
+                        problems.append(Message(f"is not reached at {address}", remedy))
                 has_egress = await has_router_egress(
                     self.site, docker.project, docker.network, docker.external
                 )

@@ -12,12 +12,12 @@ given back: that is Docker's last call about an endpoint. After `DeleteEndpoint`
 address may be another container's by then.
 
 Docker requests an address before it names the endpoint or its container. The plugin creates the port at once,
-so that the link and the address are removed together. A restarted container's former address is a preference
-in the agent's memory.
+so that the link and the address are removed together. A restarted container's former address is a preference.
 """
 
 import asyncio
 from collections import deque
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -29,6 +29,7 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import Attachments
 from plait.frontends.docker.networks import DockerNetworks
 from plait.frontends.docker.protocol import Interface, interface_prefix
+from plait.frontends.docker.roster import Roster
 from plait.frontends.docker.routes import Sibling, plan_routes
 from plait.frontends.docker.starting import StartingContainers
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
@@ -85,7 +86,12 @@ class DockerEndpoints:
     """The endpoints of this host's containers, by Docker's ids."""
 
     def __init__(
-        self, site: Site, attachments: Attachments, networks: DockerNetworks, starting: StartingContainers
+        self,
+        site: Site,
+        attachments: Attachments,
+        networks: DockerNetworks,
+        starting: StartingContainers,
+        roster: Roster,
     ) -> None:
         self.may_have_leftovers = True
         """Docker's calls may have been lost, and its containers have not been inspected since."""
@@ -95,6 +101,11 @@ class DockerEndpoints:
         self._starting = starting
         starting.has_endpoint = lambda id: not self.may_have_leftovers and _short_id(id) in self._by_id
         self._own = site.own
+        # While dockerd itself starts, every container is one that returns.
+        self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (
+            roster.addresses_in(id) if starting.has_started else {}
+        )
+        self._own.addresses.reserved = self._reserved
         self._by_key: dict[str, _Endpoint] = {}
         self._by_id: dict[str, _Endpoint] = {}
         self._reservations: set[asyncio.Event] = set()
@@ -342,13 +353,19 @@ class DockerEndpoints:
         """
         former = self._attachments.former
         devices = former.devices_by_name(docker.network)
-        starting = await self._starting.among(devices, docker.id, self._networks.names) if devices else set()
+        stopped: dict[str, str] = {}
+        for pool in docker.pools:
+            free = self._own.addresses.free(pool.subnet)
+            stopped |= {at: name for at, name in self._reserved(pool.subnet).items() if at in free}
+        names = {*devices, *stopped.values()}
+        starting = await self._starting.among(names, docker.id, self._networks.names) if names else set()
         if starting is None:
             # Docker itself is starting, and each of its containers would wait for an answer.
             for device in devices.values():
                 former.take(device)
             return ()
-        return next((former.take(device) for name, device in devices.items() if name in starting), ())
+        recorded = tuple(address for address, name in stopped.items() if name in starting)
+        return next((former.take(device) for name, device in devices.items() if name in starting), recorded)
 
     async def _create_port(
         self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]

@@ -36,6 +36,10 @@ class _EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """
 
 
+class _IpamConfig(_EngineObject, frozen=True, kw_only=True):
+    link_local: list[str] | None = msgspec.field(name="LinkLocalIPs", default=None)
+
+
 class EndpointSettings(_EngineObject, frozen=True, kw_only=True):
     """A container in a network. `endpoint_id` "": not at the moment.
 
@@ -53,6 +57,7 @@ class EndpointSettings(_EngineObject, frozen=True, kw_only=True):
     gateway: str = ""
     gateway_v6: str = msgspec.field(name="IPv6Gateway", default="")
     gw_priority: int = 0
+    ipam: _IpamConfig | None = msgspec.field(name="IPAMConfig", default=None)
     driver_opts: dict[str, str] | None = None
 
     @property
@@ -262,6 +267,10 @@ class ListedService(msgspec.Struct, frozen=True, kw_only=True):
         return self.spec.labels or {}
 
 
+class _Installation(_EngineObject, frozen=True, kw_only=True):
+    docker_root_dir: str = ""
+
+
 class _Swarm(msgspec.Struct, frozen=True, kw_only=True):
     id: str = msgspec.field(name="ID")
 
@@ -395,6 +404,12 @@ class DockerEngine:
     async def networks(self) -> list[ListedNetwork]:
         """All that there are, also of other drivers."""
         return msgspec.json.decode(await self._request("GET", "/networks"), type=list[ListedNetwork])
+
+    async def root(self) -> str:
+        """The folder of Docker's data; "" if it is on another machine."""
+        if self._socket is None:
+            return ""
+        return msgspec.json.decode(await self._request("GET", "/info"), type=_Installation).docker_root_dir
 
     async def swarm(self) -> str | None:
         """The id of the swarm that this host manages; None if it manages none."""

@@ -6,7 +6,6 @@ Rule 3: a refusal is one line for people, in the field where Docker looks for it
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -47,6 +46,7 @@ from plait.frontends.docker.protocol import (
 )
 from plait.frontends.docker.published import PublishedPorts, refuse_taken, unpublish
 from plait.frontends.docker.refused import RefusedStarts
+from plait.frontends.docker.roster import Roster
 from plait.frontends.docker.service_labels import ServiceLabels
 from plait.frontends.docker.starting import (
     StartingContainers,
@@ -63,7 +63,7 @@ from plait.model import checks
 from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Subnet
+from plait.model.entities import Network, Subnet
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.store import keys
@@ -95,7 +95,8 @@ class DockerPlugin(Part):
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
         self.subparts = [AdoptedNetworks(site, self.networks)] if site.ask_docker is None else []
-        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting)
+        self._roster = Roster(site, self._reconciler.queue)
+        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
         self.swarm = SwarmPools(site.store)
         self.service_labels = ServiceLabels(site, self._engine, self._reconciler.queue)
@@ -110,6 +111,7 @@ class DockerPlugin(Part):
             self._starting,
             self._refused,
             self._published,
+            self._roster,
         )
         site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
@@ -275,13 +277,15 @@ class DockerPlugin(Part):
         docker = await self.networks.get(request.network_id)
         await self._containers.guard.check_start(docker, request.endpoint_id)
         facts = self._reconciler.facts(docker.project, docker.network)
-        has_egress = not docker.has_docker_gateway and await has_router_egress(
-            self._site, docker.project, docker.network, docker.external
-        )
+        is_gateway = await self._is_gateway(docker)
         starting = await self._starting.candidates(
-            docker.id, request.sandbox_key, self.networks.names, facts, by_networks=not has_egress
+            docker.id,
+            request.sandbox_key,
+            self.networks.names,
+            facts,
+            by_networks=is_gateway is None or docker.has_docker_gateway,
         )
-        if (groups := await self._first_groups(docker, starting)) is None:
+        if (groups := await self._first_groups(docker, starting, request.sandbox_key)) is None:
             try:
                 groups = {await self._site.transact(docker.project, closed_group)}
             except StoreUnavailable as error:
@@ -290,8 +294,13 @@ class DockerPlugin(Part):
                 ) from None
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
         others = other_networks(starting, docker.id, self.networks.names)
-        publishes = bool(request.published) or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
-        is_gateway = has_egress or await self._is_gateway(docker, others, publishes=publishes)
+        if is_gateway is None:
+            publishes = request.published or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
+            # A physical gateway gives egress, but publishes no ports.
+            has_egress = not publishes and await network_has_egress(
+                self._site, docker.project, docker.network
+            )
+            is_gateway = has_egress or not await self.networks.any_has_egress(others)
         gateways = attached.config.gateways if is_gateway else ()
         routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
         interface = self.endpoints.interface(attached)
@@ -313,17 +322,19 @@ class DockerPlugin(Part):
         }
 
     async def _first_groups(
-        self, docker: DockerNetwork, starting: list[ListedContainer] | None
+        self, docker: DockerNetwork, starting: list[ListedContainer] | None, sandbox: str
     ) -> set[str] | None:
         """Return the groups (ids) of an endpoint until its container is inspected; None: it is closed.
 
-        While Docker itself starts, it starts only containers that have run before. If one of them had a
-        filter, the project has a group.
+        While Docker itself starts, it starts only containers that have run before. If one that the roster
+        lacks had a filter, the project has a group.
         """
         facts = partial(self._reconciler.facts, docker.project, docker.network)
         if docker.id in self.networks.mislabelled:
             return None
         if starting is None:
+            if not self._starting.has_started and (known := self._roster.in_sandbox(sandbox)):
+                return common_groups([(known.member, known.workload)], facts())
             return None if self._starting.has_started or facts().groups else set()
         candidates = []
         for listed in starting:
@@ -336,18 +347,17 @@ class DockerPlugin(Part):
                 await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)
         return common_groups(candidates, facts())
 
-    async def _is_gateway(
-        self, docker: DockerNetwork, others: AbstractSet[str | None], *, publishes: bool
-    ) -> bool:
-        """Whether a network that no router gives egress names a gateway: see `routes.py`."""
-        subnets = self._site.own.records.find_all(Subnet, keys.subnet.prefix(docker.network))
-        has_appliance = any(subnet.routes or subnet.has_gateway_port for subnet in subnets)
-        if docker.has_docker_gateway or (docker.is_internal and not has_appliance):
+    async def _is_gateway(self, docker: DockerNetwork) -> bool | None:
+        """Whether a network names a gateway (`routes.py`); None if that depends on the container."""
+        if docker.has_docker_gateway:
             return False
-        # A physical gateway publishes no ports.
-        if not publishes and await network_has_egress(self._site, docker.project, docker.network):
+        if await has_router_egress(self._site, docker.project, docker.network, docker.external):
             return True
-        return not await self.networks.any_has_egress(others)
+        records = self._site.own.records
+        network = records.find(Network, keys.network(docker.network))
+        subnets = records.find_all(Subnet, keys.subnet.prefix(docker.network))
+        has_appliance = any(subnet.routes or subnet.has_gateway_port for subnet in subnets)
+        return False if docker.is_internal and network and network.is_internal and not has_appliance else None
 
     async def _publish(self, request: EndpointRequest) -> Reply:
         if request.published:

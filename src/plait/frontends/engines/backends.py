@@ -95,6 +95,12 @@ async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
     return unknown
 
 
+def service_names(member: Member) -> set[str]:
+    """Return the names of the services that a container's labels declare."""
+    joined = _services_to_join(BackendPlan(member, member.settings, ()))
+    return set(filter(None, (member.settings.service, *(settings.service for settings, _ in joined))))
+
+
 def _comparable(backend: Backend | None) -> object:
     declared = None if backend is None else backend.declared
     return declared and (declared.ports, declared.health, declared.readiness)

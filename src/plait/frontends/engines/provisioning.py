@@ -6,6 +6,8 @@ Rule 2: a new network without options has egress by the host uplink, if the clus
 exists keeps its isolation.
 Rule 3: hosts that join later may leave options out. An option that opens the network (`plait.external`,
 `plait.router`) ends with the last Docker network that names it.
+Rule 4: a new network is unfinished until it has its egress and settings. Another host waits a moment for
+that, and then finishes it as if it had created it, because its creator may have crashed.
 """
 
 import asyncio
@@ -40,6 +42,8 @@ from plait.store.reads import read_below
 
 ATTEMPTS = 8
 """Attempts at a network that other hosts make or remove at the same time."""
+_PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
+"""A host waits so long for the creator of an unfinished network."""
 
 CHOSEN_V4 = tuple(map(ipaddress.IPv4Network, ("10.128.0.0/9", "172.24.0.0/13", "192.168.128.0/17")))
 """The ranges that prefixes are chosen from, a /24 each, the first one that has any left: the half of each
@@ -99,26 +103,22 @@ async def provide(
         raise Invalid(
             "an internal network has no egress", "leave out --internal, or plait.metadata and plait.gateway"
         )
-    made: set[str] = set()
 
     async def attempt() -> ProvisionedNetwork:
         prefixes = [request.prefix for request in asked]
-        network, is_new = await network_for(intent, name, options, prefixes, is_internal=is_internal)
-        # Another host may have joined after a failed attempt, and the network still needs its maker.
-        if is_new:
-            made.add(network.id)
+        network = await network_for(intent, name, options, prefixes, is_internal=is_internal)
         try:
-            provided = await _complete(
-                intent, network, options, asked, is_internal=is_internal, is_new=network.id in made
-            )
+            provided = await _complete(intent, network, options, asked, is_internal=is_internal)
             await keep(provided)
+            if network.is_unfinished:
+                await intent.networks.finish(network.id)
         except BaseException as error:
-            if network.id in made:
-                await asyncio.shield(give_up(intent, network.id, is_made=True))
-            elif isinstance(error, IntentError) and await _is_removed(intent, network):
+            if isinstance(error, IntentError) and await _is_removed(intent, network):
                 await give_up(intent, network.id)
                 await remove_own_router(intent, network)  # This attempt may have created it again.
                 raise Stale(f"network {name!r} was removed meanwhile", "try again") from None
+            if network.is_unfinished:
+                await asyncio.shield(give_up(intent, network.id, is_made=True))
             raise
         return provided
 
@@ -135,12 +135,13 @@ async def _complete(
     asked: Sequence[SubnetRequest],
     *,
     is_internal: bool,
-    is_new: bool,
 ) -> ProvisionedNetwork:
+    if (is_new := network.is_unfinished) and options.limits != QosChange():
+        await intent.limits.set(QosTarget.NETWORK, network.id, options.limits)
     subnets = [await subnet_for(intent, network, options, request, is_new=is_new) for request in asked]
-    outside = await route(intent, network, options, is_new=is_new)
     if is_internal:
-        await keep_in(intent, network)
+        network = await keep_in(intent, network)
+    outside = await route(intent, network, options, is_new=is_new)
     groups = [await intent.groups.get(group) for group in options.groups]
     return ProvisionedNetwork(
         network=network,
@@ -160,8 +161,8 @@ async def _is_removed(intent: Intent, network: Network) -> bool:
 
 async def network_for(
     intent: Intent, name: str, options: NetworkOptions, prefixes: Sequence[str], *, is_internal: bool
-) -> tuple[Network, bool]:
-    """The network of that name, and whether it is new, with subnets of these prefixes.
+) -> Network:
+    """Return the network of that name; a new one has these prefixes. The caller finishes an unfinished one.
 
     Raises IntentError if it exists with other options, and Stale where its maker may not be ready.
     """
@@ -170,7 +171,7 @@ async def network_for(
     except NotFound:
         uplink = await find_host_uplink(intent.store)
         try:
-            network = await intent.networks.create(
+            return await intent.networks.create(
                 name,
                 subnets=prefixes,
                 transport=options.transport or Transport.VXLAN,
@@ -179,6 +180,7 @@ async def network_for(
                 is_internal=is_internal,
                 is_host_routed=uplink is not None and uplink.is_host_routed,
                 reaches_metadata=bool(options.metadata),
+                is_unfinished=True,
             )
         except Taken as taken:
             # By another host that was faster; or it is the VNI.
@@ -186,10 +188,13 @@ async def network_for(
                 network = await intent.networks.get(name)
             except NotFound:
                 raise taken from None
-        else:
-            if options.limits != QosChange():
-                await intent.limits.set(QosTarget.NETWORK, network.id, options.limits)
-            return network, True
+    for pause_s in _PAUSES_S:
+        if network.is_unfinished:
+            await asyncio.sleep(pause_s)
+            try:
+                network = await intent.networks.get(name)
+            except NotFound:
+                raise Stale(f"network {name!r} was removed meanwhile", "try again") from None
     for option, wanted, has in (
         ("vni", options.vni, network.vni),
         ("mtu", options.mtu_bytes, network.mtu_bytes),
@@ -206,12 +211,12 @@ async def network_for(
             f"network {name!r} is there already, with another value of plait.metadata",
             f"leave out the option, or run 'plait host-uplink set {name} {flag}'",
         )
-    if options.limits.of(network.qos) != network.qos:
+    if options.limits.of(network.qos) != network.qos and not network.is_unfinished:
         raise Stale(
             f"network {name!r} is there already, with other limits",
             "leave out plait.ingress, plait.egress and plait.dscp, or change them by 'plait qos set network'",
         )
-    return network, False
+    return network
 
 
 async def keep_in(intent: Intent, network: Network) -> Network:

@@ -74,7 +74,8 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
             if other.is_made != is_made:
                 compares.append(KeyAt(key, others[key].revision))
                 writes.append(_as_made(key, other))
-        return Plan(None, (view.unchanged, *compares), (*writes, touched(view.network)))
+        finished = msgspec.structs.replace(view.network, is_unfinished=False)
+        return Plan(None, (view.unchanged, *compares), (*writes, touched(finished)))
 
     await carry_out(store, make, f"Docker network {docker.id}")
 

@@ -70,6 +70,7 @@ class Networks(NamedObjects[Network]):
         reach: ReachMode = ReachMode.ALL,
         vrf: str | None = None,
         title: str = "",
+        is_unfinished: bool = False,
     ) -> Network:
         """A new network, with subnets of these prefixes, each with its first address as the gateway.
 
@@ -104,6 +105,7 @@ class Networks(NamedObjects[Network]):
                 reach=reach,
                 vrf=vrf,
                 title=title,
+                is_unfinished=is_unfinished,
                 **carried,
             )
             alone = await refuse_taken_segments(self.store, network)
@@ -116,6 +118,10 @@ class Networks(NamedObjects[Network]):
             return Plan(network, (*alone, *compares), (*writes, *choice.cursor()))
 
         return await carry_out(self.store, make, f"network {name or ''}".strip())
+
+    async def finish(self, ref: str) -> None:
+        """End a network's `is_unfinished`. Raises NotFound."""
+        await self._update(ref, {"is_unfinished": False})
 
     async def list(self) -> list[Network]:
         """All of the project, by name."""

@@ -98,10 +98,19 @@ class Declarations(InProject):
                 service, lambda was: _State(was.service, list(map(stopping, was.backends)), was.publications)
             )
 
-    async def settle(self, service: str) -> None:
-        """Update a service after a backend was removed. A missing service is no error."""
+    async def settle(self, service: str, *, is_retired: bool | None = None) -> None:
+        """Update a service after a backend was removed. A missing service is no error.
+
+        `is_retired`: its new value, which counts only without backends.
+        """
+
+        def marked(state: _State) -> _State:
+            if is_retired is None:
+                return state
+            return _State(replace(state.service, is_retired=is_retired), state.backends, state.publications)
+
         with suppress(NotFound):
-            await self._publish(state := await self._commit(service))
+            await self._publish(state := await self._commit(service, marked))
             if state.service.is_auxiliary and not state.backends:
                 with suppress(InUse):
                     await delete_service(self.store, self.project, service, cascade=False, if_empty=True)
@@ -206,6 +215,8 @@ def _settled(state: _State) -> _State:
         service_spec.check(service)
     except Invalid:
         service = state.service  # `_differences` reports it.
+    if state.backends and service.is_retired:
+        service = replace(service, is_retired=False)
     return _State(service, merging.drained(service, state.backends), kept)
 
 

@@ -1,0 +1,153 @@
+"""Docker's containers in Plait's networks, running or not. Each is on the host's disk until it is removed.
+
+Rule 1: a container that dockerd starts while it answers no request has the groups of its recorded labels.
+Rule 2: during an outage of the store, no new container gets the address of a stopped one.
+Rule 3: a label's service without backends is retired, and so no problem, unless a container still declares
+it. A host retires it when its own last container is removed, and a host that has one takes that back.
+"""
+
+import re
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from plait.agent.frontend import Site
+from plait.frontends.engines.backends import service_names
+from plait.frontends.engines.containers import Member
+from plait.frontends.engines.work_queue import WorkQueue
+from plait.intent import Intent, IntentError
+from plait.model.checks import Invalid
+from plait.model.entities import FixedAddress, Network
+from plait.model.services import Service
+from plait.store import keys
+
+_CONTAINERS, _SERVICES, _ENGINE = "roster", "service to retire", "Docker"
+"""Topics of notes."""
+_READS = 3
+"""Docker may move a record to an earlier page of its file during a read."""
+
+
+class RosterEntry(msgspec.Struct, frozen=True):
+    """`addresses`: those of its last run, by the id of each of its networks."""
+
+    member: Member
+    workload: str | None
+    addresses: dict[str, tuple[FixedAddress, ...]]
+
+
+class Roster:
+    """`entries`: by the containers' ids."""
+
+    def __init__(self, site: Site, queue: WorkQueue) -> None:
+        self._site = site
+        self._records = site.own.records
+        self._queue = queue
+        self.entries = self._records.notes(_CONTAINERS, RosterEntry)
+        self._records.watchers.append(self._records_changed)
+        self._records_changed(list(self._records.items))
+        for service in self._records.notes(_SERVICES, str):
+            queue.add(service, self._retire)
+
+    def put(self, id: str, entry: RosterEntry | None) -> None:
+        """Replace a container's entry; None: it was removed, or has left Plait's networks."""
+        before, after = self._services_of(self.entries.pop(id, None)), self._services_of(entry)
+        if entry is not None:
+            self.entries[id] = entry
+        for service in (before | after).values():
+            if service.id not in after or service.is_retired:
+                self._retire_later(service)
+        self._records.note(_CONTAINERS, id, entry)
+
+    # -- rule 1
+
+    def note_root(self, folder: str) -> None:
+        """Remember the folder of Docker's data."""
+        self._records.note(_ENGINE, "root", folder or None)
+
+    def in_sandbox(self, namespace: str) -> RosterEntry | None:
+        """Return the container that Docker is giving a network namespace; None if that is not certain."""
+        for root in self._records.notes(_ENGINE, str).values():
+            with suppress(OSError):
+                return self.entries.get(sandbox_owner(Path(root), namespace))
+        return None
+
+    # -- rule 2
+
+    def addresses_in(self, subnet: str) -> Mapping[str, str]:
+        """Return the names of the containers by their last addresses in a subnet (an id)."""
+        return {
+            fixed.address: entry.member.name
+            for entry in self.entries.values()
+            for of_network in entry.addresses.values()
+            for fixed in of_network
+            if fixed.subnet == subnet
+        }
+
+    # -- rule 3
+
+    def _services_of(self, entry: RosterEntry | None) -> dict[str, Service]:
+        """Return the services that a container's labels mean, by id: see `serving.find_service`."""
+        records, ids = self._records, set[str]()
+        if entry is None or not (names := service_names(entry.member)):
+            return {}
+        for network in filter(None, (records.find(Network, keys.network(id)) for id in entry.addresses)):
+            dns_names = records.values(keys.service_on_network.prefix(network.id))
+            for name in names:
+                inside = {id for id, has in dns_names.items() if name.lower() in has.decode().split()}
+                named = records.items.get(keys.name(Service.kind, network.project, name))
+                ids |= inside if inside or named is None else {named.value.decode()}
+        services = filter(None, (records.find(Service, keys.service(id)) for id in ids))
+        return {service.id: service for service in services if service.declared is not None}
+
+    def _is_declared(self, service: str) -> bool:
+        return any(service in self._services_of(entry) for entry in self.entries.values())
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        for key in changed:
+            is_service = key.startswith(keys.SERVICES) and key.endswith("/info")
+            service = self._records.find(Service, key) if is_service else None
+            if service is not None and service.is_retired and self._is_declared(service.id):
+                self._retire_later(service)
+
+    def _retire_later(self, service: Service) -> None:
+        self._records.note(_SERVICES, service.id, service.project)
+        self._queue.add(service.id, self._retire)
+
+    async def _retire(self, id: str) -> bool:
+        if (project := self._records.notes(_SERVICES, str).get(id)) is None:
+            return True
+        is_retired = not self._is_declared(id)
+        try:
+            await self._site.store_backends(
+                (),
+                lambda store: Intent(store, project=project).declarations.settle(id, is_retired=is_retired),
+            )
+        except (IntentError, Invalid):
+            return False  # `ServiceReconciler` reports a service that can't be settled.
+        has_unstored = any(key.startswith(keys.backend.prefix(id)) for key in self._records.pending)
+        stored = self._records.find(Service, keys.service(id))
+        if self._is_declared(id):
+            is_done = stored is None or not stored.is_retired
+        else:
+            is_done = is_retired and not has_unstored
+        if is_done:
+            self._records.note(_SERVICES, id, None)
+        return is_done
+
+
+def sandbox_owner(root: Path, namespace: str) -> str:
+    """Return the id of the container that has a network namespace; "" if it is not found. Raises OSError.
+
+    Docker names the namespace after its sandbox, which it stores with the container's id before `Join`. It
+    keeps that database locked, so the bytes are searched. A freed page can't mislead, because no sandbox has
+    two containers. Source: moby, libnetwork/sandbox_store.go (`sbState`) and controller.go (`NewSandbox`).
+    """
+    if not re.fullmatch("[0-9a-f]{12}", sandbox := Path(namespace).name):
+        return ""
+    record = re.compile(rb'\{"ID":"%b[0-9a-f]{52}","Cid":"([0-9a-f]{64})"' % sandbox.encode())
+    for _ in range(_READS):
+        if found := record.search((root / "network/files/local-kv.db").read_bytes()):
+            return found[1].decode()
+    return ""
