@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -67,6 +68,37 @@ def test_the_first_port_is_held_before_the_process_has_started(folder, monkeypat
         gate.write_text("")
     with client:
         assert client.recv(1) == b""  # The relay has accepted it, and its target refuses.
+
+
+def test_a_client_that_reads_nothing_delays_no_other_and_each_direction_ends_by_itself(folder: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, ExitStack() as stack:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = at(free.getsockname()[1])
+        relayed = port.relayed._replace(target_number=server.getsockname()[1])
+        agent(folder).hold([replace(port, relayed=relayed)], 1)
+        server.settimeout(60)
+
+        def connect() -> tuple[socket.socket, socket.socket]:
+            client = stack.enter_context(socket.create_connection(port.listener[1:], timeout=60))
+            return client, stack.enter_context(server.accept()[0])
+
+        (slow, to_slow), sent = connect(), 0
+        with suppress(BlockingIOError):
+            while True:
+                sent += to_slow.send(bytes(1 << 16), socket.MSG_DONTWAIT)
+        to_slow.close()
+        client, served = connect()
+        served.settimeout(60)
+        client.sendall(b"request")
+        client.shutdown(socket.SHUT_WR)
+        assert read_all(served) == b"request"
+        served.sendall(b"response")
+        served.close()
+        assert (read_all(client), len(read_all(slow))) == (b"response", sent)
+
+
+def read_all(connection: socket.socket) -> bytes:
+    return b"".join(iter(lambda: connection.recv(1 << 16), b""))
 
 
 def test_a_port_that_the_engine_binds_counts_as_held_and_stays_free(folder: Path) -> None:

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 from tests.support.tiers import sized
 
+from plait.agent.options.config import Config
+from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import Transport
 from plait.model.tunnels import Tunnel
 from plait.net import links
@@ -28,6 +30,7 @@ from plait.net.vswitch.types import (
     TunnelPort,
     UnderlayUnusable,
 )
+from plait.tasks import closed_after
 
 from .conftest import DATAPATH, wait_for
 
@@ -263,6 +266,22 @@ async def test_a_device_that_is_missing_is_a_problem_until_it_comes(switch: Any,
     # If the kernel's datapath has removed the port first, Open vSwitch only misses the device.
     reason = vswitch.problems()[0].reason
     assert "was deleted" in reason or (DATAPATH == KERNEL and "No such device" in reason)
+
+
+@pytest.mark.skipif(DATAPATH == KERNEL, reason="the kernel's datapath replaces the port by itself")
+async def test_a_known_index_is_recorded_with_its_port(switch: Any, vswitch: Vswitch) -> None:
+    await vswitch.plug([PlugRequest("a", "va", 1400, ifindex=77)])
+    assert switch.vsctl("get", "port", "va", "external_ids:plait-ifindex").strip() == '"77"'
+
+
+async def test_repeated_checks_read_the_database_only_after_a_change(switch: Any, vswitch: Vswitch) -> None:
+    config = Config(host="h1", ovsdb=switch.target)
+    async with closed_after(DatabaseReader()) as reader:
+        first = await reader.read(config)
+        assert await reader.read(config) is first
+        await vswitch.make_tunnels(())
+        assert first.tunnels
+        assert not (await reader.read(config)).tunnels
 
 
 async def test_a_device_exchanged_for_one_of_the_same_name_carries_packets(

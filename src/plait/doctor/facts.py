@@ -6,7 +6,7 @@ Any of the three may be unavailable.
 import asyncio
 import json
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -18,6 +18,7 @@ from plait.agent.state_cache_journal import CorruptView, replay
 from plait.agent.switch.underlay import underlay_address
 from plait.diagnose.status import Overview, settled_overview
 from plait.doctor.probes import ProbedPath
+from plait.doctor.switch_database import DatabaseReader
 from plait.intent.lookup import listing
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -25,16 +26,15 @@ from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.net.appctl import AppctlError, appctl
-from plait.net.ovsdb import ConnectionLost, OvsdbConnection
+from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
-from plait.net.vswitch.index import MONITORED, SwitchIndex
+from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.types import USERSPACE, BridgeInfo
 from plait.store.api import Store, StoreError
 from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store, refuse_missing
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
-from plait.wire.ovsdb.replica import RowChange
 
 Severity = Literal["error", "warning"]
 Fix = Callable[[], Awaitable[object]]
@@ -161,9 +161,12 @@ class Facts:
 async def gather(config: Config, asked: Collection[str]) -> Facts:
     """Ask all at once; takes `PATIENCE_S` at most."""
     local: Facts
-    local, cluster, agent = await asyncio.gather(
-        gather_local(config, ()), _answer(_cluster(config)), _answer(call(config.socket, "status"))
-    )
+    async with closed_after(DatabaseReader()) as reader:
+        local, cluster, agent = await asyncio.gather(
+            gather_local(config, (), reader),
+            _answer(_cluster(config)),
+            _answer(call(config.socket, "status")),
+        )
     if isinstance(cluster, Exception):
         living = await asyncio.to_thread(last_living, Path(config.state_dir))
     else:
@@ -172,12 +175,12 @@ async def gather(config: Config, asked: Collection[str]) -> Facts:
     return replace(local, cluster=cluster, agent=agent, living=hosts, asked=asked, may_send=True)
 
 
-async def gather_local(config: Config, living: Iterable[LiveHost]) -> Facts:
+async def gather_local(config: Config, living: Iterable[LiveHost], reader: DatabaseReader) -> Facts:
     """As `gather`, for the agent itself, which knows the `living` hosts: ask neither store nor agent."""
     hosts = {each.name: each for each in living}
     address, database, vswitchd = await asyncio.gather(
         _answer(asyncio.to_thread(underlay_address, config.underlay_address, config.store)),
-        _answer(_database(config)),
+        _answer(reader.read(config)),
         _answer(_version(config)),
     )
     return Facts(config=config, address=address, database=database, vswitchd=vswitchd, living=hosts)
@@ -191,7 +194,8 @@ def opened_store(config: Config) -> AbstractAsyncContextManager[Store]:
 
 async def _answer(question: Awaitable[T]) -> T | Exception:
     try:
-        return await asyncio.wait_for(question, PATIENCE_S)
+        async with asyncio.timeout(PATIENCE_S):
+            return await question
     except TimeoutError:
         return TimeoutError(f"no answer within {PATIENCE_S:g} s")
     except FAILURES as failure:
@@ -202,18 +206,6 @@ async def _cluster(config: Config) -> Cluster:
     async with opened_store(config) as store:
         networks, subnets = await listing.networks(store, None), await listing.subnets(store, None)
         return Cluster(await settled_overview(store), tuple(networks), tuple(subnets))
-
-
-async def _database(config: Config) -> SwitchIndex:
-    index = SwitchIndex()
-    columns = {**MONITORED, "Open_vSwitch": (*MONITORED["Open_vSwitch"], "other_config")}
-
-    def take(changes: Sequence[RowChange]) -> None:
-        index.apply(changes)
-
-    async with closed_after(await OvsdbConnection.connect(config.ovsdb, config.tls)) as database:
-        await database.monitor(columns, listener=take)
-    return index
 
 
 async def _version(config: Config) -> str:

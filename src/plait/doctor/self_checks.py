@@ -3,7 +3,7 @@
 Rule 1: they read no store, send no packet, and fix nothing.
 Rule 2: a finding is reported when two examinations in a row have it, because one may meet a change half done.
 Rule 3: an examination costs more with each port, and so the pause after it grows, too.
-Rule 4: links are listed again only after the kernel's notice of a change, because that takes processes.
+Rule 4: the host's links and the switch's database are read again only after a notice of their change.
 """
 
 import asyncio
@@ -19,9 +19,11 @@ from plait.agent.part import Part
 from plait.doctor.examination import findings_of
 from plait.doctor.facts import Listings, gather_local
 from plait.doctor.faults import CHECKS_FAILED, OPTIONS_REFUSED
+from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import LiveHost, Port, Problem
 from plait.model.faults import Fault
 from plait.net import links
+from plait.tasks import closed_after
 
 CHECKS = (
     "kernel",
@@ -49,12 +51,14 @@ class SelfChecks(Part):
         self._engine = engine
         self._load = load
         self._listings: Listings = {}
+        self._database = DatabaseReader()
 
     async def run(self) -> None:
         """Run for ever."""
         self._listings.clear()
         with links.subscribe() as notices:
-            await self._repeat(notices)
+            async with closed_after(self._database):
+                await self._repeat(notices)
 
     async def _repeat(self, notices: socket.socket) -> None:
         faults, before = self._engine.faults, set[tuple[str, str]]()
@@ -72,7 +76,7 @@ class SelfChecks(Part):
     async def _examine(self) -> list[tuple[str, Fault]]:
         try:
             config = await asyncio.to_thread(self._load)
-            facts = await gather_local(config, self._engine.view.all(LiveHost))
+            facts = await gather_local(config, self._engine.view.all(LiveHost), self._database)
         except ConfigError as refusal:
             return [("options", OPTIONS_REFUSED.quoting(refusal, after="its options are invalid, "))]
         except Exception as error:  # A broken host may answer anything, and the agent has to go on.

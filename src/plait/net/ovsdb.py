@@ -174,6 +174,10 @@ class OvsdbConnection:
         """Call back once when the connection ends; at once if it has."""
         self._link.when_ended(callback)
 
+    def disconnect(self) -> None:
+        """Begin to close the connection. Open and later calls raise ConnectionLost."""
+        self._link.close()
+
     async def close(self) -> None:
         """Close the connection and wait until it is closed."""
         self._link.close()

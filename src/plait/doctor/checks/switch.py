@@ -46,9 +46,8 @@ async def switch(facts: Facts) -> Results:
         yield Finding(faults.SWITCH_TOO_OLD.quoting(too_old))
     for finding in (*_settings(facts.database, version), *_bridges(facts, facts.database)):
         yield finding
-    if facts.is_switch_local and re.search(
-        r"^\w+ .*\bDBG\b", await appctl(config.ovs_rundir, "vlog/list"), re.M
-    ):
+    levels = await appctl(config.ovs_rundir, "vlog/list") if facts.is_switch_local else ""
+    if "DBG" in levels and re.search(r"^\w+ .*\bDBG\b", levels, re.M):
         yield Finding(faults.SWITCH_DEBUG_LOG())
 
 
