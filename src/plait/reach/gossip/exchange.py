@@ -56,6 +56,7 @@ class Exchange:
         self._paces: dict[str, _Pace] = {CLUSTER: _Pace(now, timing.compare_low_s)}
         self._joining: dict[str, _Joining] = {CLUSTER: _Joining(now, timing.alone_after_s)}
         self._asked: dict[tuple[str, str], float] = {}
+        self._without_peers: set[str] = set()
         self.due = now
         """When `tick` has something to do."""
         self.seeds: tuple[str, ...] = ()
@@ -76,6 +77,7 @@ class Exchange:
     def leave(self, topic: str) -> None:
         """Stop exchanging a topic."""
         self._paces.pop(topic, None)
+        self._without_peers.discard(topic)
         self._joining.pop(topic, None)
 
     def compare_soon(self, topic: str, now: float) -> None:
@@ -85,6 +87,12 @@ class Exchange:
             pace.pause_s = self._timing.compare_low_s
             pace.next_at = min(pace.next_at, now + self._random.random() * pace.pause_s)
             self.due = min(self.due, pace.next_at)
+
+    def members_changed(self, now: float) -> None:
+        """Compare the topics soon that had no other member."""
+        topics, self._without_peers = self._without_peers, set()
+        for topic in sorted(topics):
+            self.compare_soon(topic, now)
 
     # -- time
 
@@ -130,6 +138,8 @@ class Exchange:
         peers = members.peers(topic)
         pace = self._paces[topic]
         if not peers:
+            self._without_peers.add(topic)
+            pace.pause_s = self._timing.compare_high_s
             pace.next_at = now + pace.pause_s
             return
         peer = peers[int(self._random.random() * len(peers))]

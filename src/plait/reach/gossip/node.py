@@ -383,6 +383,7 @@ class Node:
         self._lost.send_hints(host)
         if host == self.host:
             return
+        self._exchange.members_changed(now)
         self._rumours.clear(host, self.know.cards.get(host).version)
         self._detector.forget(host)
         rest_s = rests_s(self.know.cards.get(host))
