@@ -38,7 +38,7 @@ class Links(HostLinks):
     async def exists(self, device):
         return device in self.devices
 
-    async def make_veth(self, device, interface, alias, namespace, offload):
+    async def make_veth(self, device, interface, alias, namespace, offload, mtu_bytes):
         self.devices[device] = alias
         await asyncio.sleep(0.005)
 

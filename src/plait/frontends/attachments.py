@@ -32,6 +32,7 @@ from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import network_has_egress, publish
 from plait.intent import Intent, IntentError, NotUp
+from plait.model import ipv6_mtu
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
@@ -198,7 +199,7 @@ class Attachments(Part):
 
     async def _claim(self, device: str, key: str, wanted: AttachmentSpec) -> Port:
         await self._site.engine.gate.opened()
-        await self._make_link(device, key, wanted.link)
+        await self._make_link(device, key, wanted.link, wanted.port.network)
         self._unplugged.discard(device)
         # A port resolves the names of all networks in its namespace, except those of auxiliary ports.
         link = wanted.link
@@ -298,12 +299,16 @@ class Attachments(Part):
             async with asyncio.timeout(_MEETS_WITHIN_S):
                 await self._site.others.complete(port.network)
 
-    async def _make_link(self, device: str, key: str, link: Veth | Tap) -> None:
+    async def _make_link(self, device: str, key: str, link: Veth | Tap, network: str) -> None:
         if isinstance(link, Tap):
             await to_its_end(partial(links.make_tap, device, alias=key, owner=link.owner))
             return
         offload = self._site.takes_offloads()
-        await self._links.make_veth(device, link.interface, key, link.namespace, offload)
+        known = self._site.own.records.find(Network, keys.network(network))
+        mtu_bytes = None if known is None else self._site.engine.view.mtu_bytes(known)
+        # Below IPv6's minimum a device has no settings of IPv6, so it could not be sealed.
+        mtu_bytes = mtu_bytes and max(mtu_bytes, ipv6_mtu.MIN_MTU_BYTES)
+        await self._links.make_veth(device, link.interface, key, link.namespace, offload, mtu_bytes)
 
     async def _set_up(self, wanted: AttachmentSpec, attached: Attached) -> None:
         """Configure the endpoint's interface; the default route goes to a network with egress.

@@ -18,10 +18,25 @@ class HostLinks:
         return links.exists(device)
 
     async def make_veth(
-        self, device: str, interface: str, alias: str, namespace: str | None, offload: bool
+        self,
+        device: str,
+        interface: str,
+        alias: str,
+        namespace: str | None,
+        offload: bool,
+        mtu_bytes: int | None = None,
     ) -> None:
+        """`mtu_bytes` only saves the switch work, so the caller still has to set it."""
         await to_its_end(
-            partial(links.make_veth, device, interface, alias=alias, namespace=namespace, offload=offload)
+            partial(
+                links.make_veth,
+                device,
+                interface,
+                alias=alias,
+                namespace=namespace,
+                offload=offload,
+                mtu_bytes=mtu_bytes,
+            )
         )
 
     async def set_alias(self, device: str, alias: str) -> None:

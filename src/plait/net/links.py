@@ -117,11 +117,18 @@ class End(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def make_veth(
-    device: str, interface: str, *, alias: str, namespace: str | Path | None = None, offload: bool = False
+    device: str,
+    interface: str,
+    *,
+    alias: str,
+    namespace: str | Path | None = None,
+    offload: bool = False,
+    mtu_bytes: int | None = None,
 ) -> None:
     """Join `interface`, in a namespace (name or path; None: this one), to the new `device` here, which is up.
 
     `offload`: leave checksums to the receiver; the switch has to support that (see `checksum_offload_off`).
+    `mtu_bytes`: that of both ends. Open vSwitch reconfigures all its ports after each later change of a link.
     Raises LinkUnusable; then nothing was created.
     """
     peer, there = b"", -1
@@ -129,7 +136,7 @@ def make_veth(
         if namespace is not None:
             there = inside(namespace, lambda: os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC))
             peer = attribute(_IFLA_NET_NS_FD, struct.pack("=I", there))
-        request_change(*veth_request(device, interface, of_peer=peer))
+        request_change(*veth_request(device, interface, of_peer=peer, mtu_bytes=mtu_bytes))
     except FileExistsError:
         where = "on this host" if namespace is None else f"in {namespace}"
         raise LinkUnusable(
@@ -146,25 +153,33 @@ def make_veth(
         _or_remove(device, lambda: _within(namespace, lambda: _receive_frames(interface)))
 
 
-def veth_request(device: str, peer: str, *, of_peer: bytes = b"") -> Request:
+def veth_request(device: str, peer: str, *, of_peer: bytes = b"", mtu_bytes: int | None = None) -> Request:
     """Return the request for a new pair, which is down. `of_peer`: further attributes of that end.
 
     `device` is promiscuous from the start. A userspace switch that has a port of that name opens it at once,
     and would otherwise write back the flags that it first read, which can undo `up_request`.
     """
-    other = attribute(_VETH_INFO_PEER, _named(peer) + of_peer)
+    other = attribute(_VETH_INFO_PEER, _named(peer) + _mtu(mtu_bytes) + of_peer)
     kind = attribute(_IFLA_INFO_KIND, b"veth") + attribute(_IFLA_INFO_DATA, other)
-    return _RTM_NEWLINK, CREATE | EXCLUSIVELY, _named(device, _IFF_PROMISC) + attribute(_IFLA_LINKINFO, kind)
+    fields = _mtu(mtu_bytes) + attribute(_IFLA_LINKINFO, kind)
+    return _RTM_NEWLINK, CREATE | EXCLUSIVELY, _named(device, _IFF_PROMISC) + fields
 
 
 def up_request(device: str, alias: str, mtu_bytes: int | None = None) -> Request:
     """Return the request of `bring_up`, for a device that is sealed."""
-    mtu = b"" if mtu_bytes is None else attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
-    return _RTM_SETLINK, 0, _named(device, _IFF_UP | _IFF_NOARP) + _text(_IFLA_IFALIAS, alias) + mtu
+    return (
+        _RTM_SETLINK,
+        0,
+        _named(device, _IFF_UP | _IFF_NOARP) + _text(_IFLA_IFALIAS, alias) + _mtu(mtu_bytes),
+    )
 
 
 def mtu_request(device: str, mtu_bytes: int) -> Request:
-    return _RTM_SETLINK, 0, _named(device) + attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
+    return _RTM_SETLINK, 0, _named(device) + _mtu(mtu_bytes)
+
+
+def _mtu(mtu_bytes: int | None) -> bytes:
+    return b"" if mtu_bytes is None else attribute(_IFLA_MTU, struct.pack("=I", mtu_bytes))
 
 
 def _named(device: str, flags: int = 0) -> bytes:

@@ -35,7 +35,13 @@ class _RelayedLinks(HostLinks):
         return await _relay(self._line).call("exists", device, returns=bool)
 
     async def make_veth(
-        self, device: str, interface: str, alias: str, namespace: str | None, offload: bool
+        self,
+        device: str,
+        interface: str,
+        alias: str,
+        namespace: str | None,
+        offload: bool,
+        mtu_bytes: int | None = None,
     ) -> None:
         await _relay(self._line).call("make_veth", device, interface, alias, offload)
 
