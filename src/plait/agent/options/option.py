@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, dataclass, fields
 from enum import Enum
-from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
@@ -84,11 +83,16 @@ class Declared:
         return str(self.default).replace("{", "<").replace("}", ">")
 
 
-@cache
+_DECLARED: dict[type[Any], tuple[Declared, ...]] = {}
+"""The agent's self-checks load its options every few seconds."""
+
+
 def declared(config: type[Any]) -> tuple[Declared, ...]:
     """The options of a config class, in the order of declaration."""
-    hints = get_type_hints(config, include_extras=True)
-    return tuple(_declared(field.name, hints[field.name], field.default) for field in fields(config))
+    if config not in _DECLARED:
+        hints = get_type_hints(config, include_extras=True)
+        _DECLARED[config] = tuple(_declared(f.name, hints[f.name], f.default) for f in fields(config))
+    return _DECLARED[config]
 
 
 def resolve(
