@@ -47,6 +47,19 @@ def decoded(content: bytes) -> str:
     return content.decode(_encoding(content))
 
 
+def as_utf8(content: bytes) -> bytes:
+    """Return a file's content for a reader of UTF-8. Content without a mark stays as it is."""
+    encoding = _encoding(content)
+    return content if encoding == "utf-8" else content.decode(encoding, errors="replace").encode()
+
+
+def encoded_like(text: str, former: bytes) -> bytes:
+    """Return a file's new text with the mark and the encoding of its `former` content."""
+    orders = ("utf-32-le", "utf-32-be", "utf-8", "utf-16-le", "utf-16-be")
+    marked = next((encoding for encoding in orders if former.startswith("\ufeff".encode(encoding))), None)
+    return text.encode() if marked is None else f"\ufeff{text}".encode(marked)
+
+
 def text_of(file: BufferedReader) -> TextIOWrapper:
     """Return the text of an open file, to be read bit by bit. Reading raises UnicodeDecodeError."""
     return TextIOWrapper(file, encoding=_encoding(file.peek(4)))
@@ -54,7 +67,7 @@ def text_of(file: BufferedReader) -> TextIOWrapper:
 
 def read_pem(path: str | Path) -> bytes:
     """Return a certificate or key as OpenSSL reads it, without a mark. Raises OSError."""
-    return _pem(Path(path).read_bytes())
+    return as_utf8(Path(path).read_bytes())
 
 
 def pem_file(path: str | Path) -> AbstractContextManager[str]:
@@ -70,7 +83,7 @@ def read_key_pair(certificate: str | Path, key: str | Path) -> tuple[bytes, byte
     """
     while True:
         with open(certificate, "rb") as opened:
-            pair = _pem(opened.read()), read_pem(key)
+            pair = as_utf8(opened.read()), read_pem(key)
             if os.path.samestat(os.fstat(opened.fileno()), os.stat(certificate)):
                 return pair
 
@@ -79,13 +92,25 @@ def load_key_pair(context: "SSLContext", certificate: str | Path, key: str | Pat
     """Load the result of `read_key_pair` into `context`. Raises OSError, which includes `ssl.SSLError`."""
     public, private = read_key_pair(certificate, key)
     with _in_memory(public) as chain, _in_memory(private) as secret:
-        # Without a password OpenSSL would ask the terminal for that of an encrypted key.
-        context.load_cert_chain(chain, secret, password="")
+        try:
+            # Without a password OpenSSL would ask the terminal for that of an encrypted key.
+            context.load_cert_chain(chain, secret, password="")
+        except OSError as error:
+            error.strerror = _pair_problem(public, private, error) or error.strerror
+            raise
 
 
-def _pem(content: bytes) -> bytes:
-    encoding = _encoding(content)
-    return content if encoding == "utf-8" else content.decode(encoding, errors="replace").encode()
+def _pair_problem(certificate: bytes, key: bytes, error: OSError) -> str:
+    """Return why OpenSSL has refused a pair, for most of which it says "PEM lib"; "" if it says more."""
+    if b"CERTIFICATE-----" not in certificate:
+        return "the key is named first" if b"CERTIFICATE-----" in key else "the certificate is not in PEM"
+    if b"PRIVATE KEY-----" not in key:
+        return "the key is not in PEM"
+    if b"ENCRYPTED" in key:
+        return "the key has a password"
+    if "MISMATCH" in str(error):
+        return "the key is not that of the chain's first certificate"
+    return "a block is damaged, indented, or lacks a line break" if "PEM lib" in str(error) else ""
 
 
 @contextmanager

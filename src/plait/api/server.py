@@ -178,9 +178,10 @@ def tls_context(certificate: Path, key: Path) -> ssl.SSLContext:
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
         load_key_pair(made, certificate, key)
-    except ssl.SSLError:
+    except ssl.SSLError as error:
         raise Invalid(
-            f"{certificate} and {key} are not a certificate and its key", "name PEM files without a password"
+            f"{certificate} and {key} are not a certificate and its key, because {error}",
+            "name PEM files without a password",
         ) from None
     except OSError as error:
         raise Invalid(

@@ -17,6 +17,7 @@ from plait.cluster import services
 from plait.cluster.files import write
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Say, Step
+from plait.input_file import as_utf8, decoded, encoded_like
 from plait.intent.errors import counted
 from plait.model import formats
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
@@ -41,7 +42,7 @@ class Configuration:
 
     def servers(self) -> list[str]:
         """Return the DNS servers of containers."""
-        return [str(server) for server in self._parse_settings(self._read_text()).get("dns", [])]
+        return [str(server) for server in self._parse_settings(self._read_text()).get("dns") or ()]
 
     def add_resolver(self) -> bool:
         """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
@@ -70,7 +71,7 @@ class Configuration:
     def may_have_resolver(self) -> bool:
         """Whether `remove_resolver` may have work to do. Raises nothing."""
         try:
-            return self._record_file.exists() or LINK_LOCAL_V4.encode() in self.file.read_bytes()
+            return self._record_file.exists() or LINK_LOCAL_V4.encode() in as_utf8(self.file.read_bytes())
         except OSError:
             return False
 
@@ -85,7 +86,7 @@ class Configuration:
         else:
             servers = record.in_order(self.servers()) or None
         wanted = {**settings, "dns": servers}
-        if servers is None:
+        if servers is None and former.get("dns", ()) is not None:
             del wanted["dns"]
         if wanted != settings:
             _replace_file(self.file, record.before if wanted == former else _as_text(wanted))
@@ -103,7 +104,7 @@ class Configuration:
 
     def _read_text(self) -> str | None:
         try:
-            return self.file.read_bytes().decode()
+            return decoded(self.file.read_bytes())
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -117,7 +118,7 @@ class Configuration:
             settings = json.loads((text or "").strip() or "{}")
         except ValueError as error:
             raise MachineError(f"{self.file} is not valid JSON ({error}): fix it first") from None
-        if not isinstance(settings, dict) or not isinstance(settings.get("dns", []), list):
+        if not isinstance(settings, dict) or not isinstance(settings.get("dns"), list | None):
             raise MachineError(f"{self.file} is not a valid Docker configuration: fix it first")
         return settings
 
@@ -299,11 +300,13 @@ def _as_text(settings: dict[str, Any]) -> str:
 
 
 def _replace_file(file: Path, text: str | None, *, mode: int = 0o644) -> None:
-    """Write a file atomically, or remove it (None). An existing file keeps its mode, and a link is kept."""
+    """Write a file atomically, or remove it (None). A file keeps its mode and encoding, and a link stays."""
     try:
         if text is None:
             file.unlink(missing_ok=True)
+        elif file.exists():
+            write(file.resolve(), encoded_like(text, file.read_bytes()), mode=file.stat().st_mode & 0o777)
         else:
-            write(file.resolve(), text.encode(), mode=file.stat().st_mode & 0o777 if file.exists() else mode)
+            write(file.resolve(), text.encode(), mode=mode)
     except OSError as error:
         raise MachineError(f"{file} can't be written: {error.strerror}; run this as root") from None

@@ -151,3 +151,18 @@ def test_bridges_depend_on_the_resolver_only_if_two_servers_can_t_replace_theirs
     docker_dns.record_file(file).write_bytes(msgspec.json.encode(record))
     file.write_text(json.dumps({"dns": record.dns}))
     assert docker_dns.needs_resolver(file, tmp_path) == is_needed
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("servers", ['["192.0.2.53"]', "null"])
+def test_setup_reads_what_dockerd_reads_and_restores_it(plait, tmp_path: Path, encoding, servers) -> None:
+    file, content = (
+        tmp_path / "daemon.json",
+        f'\ufeff{{"dns": {servers}, "labels": ["a=ü"]}}'.encode(encoding),
+    )
+    file.write_bytes(content)
+    assert plait("docker", "setup", "--file", str(file)).code == 0
+    assert json.loads(file.read_bytes())["dns"][0] == "169.254.169.253"
+    assert servers == "null" or docker_dns.next_server(file) == "192.0.2.53"
+    assert plait("docker", "setup", "--undo", "--file", str(file)).code == 0
+    assert file.read_bytes() == content

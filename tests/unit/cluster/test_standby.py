@@ -96,3 +96,11 @@ def test_the_last_copies_of_seven_earlier_days_stay(copies) -> None:
         copies.write(b"%d" % hour, hour * 3600)
         os.utime(copies.current, (hour * 3600, hour * 3600))
     assert sorted(int(each.read_bytes()) for each in copies.folder.iterdir()) == list(range(60, 240, 24))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+async def test_a_copy_and_a_dump_are_read_after_powershell_has_written_them(copies, encoding) -> None:
+    copy = await copy_once(await store_with("one", Put(RULE, "für".encode())), copies)
+    copies.current.write_text(copies.current.read_text(), encoding=encoding, newline="\r\n")
+    assert standby.read(copies.current) == copy
+    assert dump_file.decode(copies.current.read_bytes(), "dump").records == copy.records

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from plait.input_file import as_utf8
 from plait.model.membership import Recovery
 from plait.net.files import write_secret
 from plait.store import keys
@@ -82,10 +83,10 @@ def encode(snapshot: Snapshot, origin: Origin) -> bytes:
 
 def read(file: Path) -> Copy:
     """Return a standby copy or a dump. Raises OSError, NewerFormat, and StoreError unless it is whole."""
-    data = file.read_bytes()
+    data = as_utf8(file.read_bytes())
     dump = dump_file.decode(data, str(file))
     with suppress(msgspec.DecodeError):
-        header = msgspec.json.decode(data.removeprefix(b"\xef\xbb\xbf").partition(b"\n")[0], type=_Header)
+        header = msgspec.json.decode(data.partition(b"\n")[0], type=_Header)
         if dump_file.digest_of(header.membership) == header.membership_sha256:
             return Copy(dump.store, dump.records, header.membership, header.origin)
     raise StoreError(f"{file} is damaged in line 1", "name another copy")

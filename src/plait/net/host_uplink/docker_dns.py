@@ -22,6 +22,7 @@ from typing import Literal
 
 import msgspec
 
+from plait.input_file import as_utf8
 from plait.model import formats
 from plait.model.container_dns import Upstream
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
@@ -127,7 +128,7 @@ def upstream_of(daemon: Dockerd) -> Upstream:
 
 def _text(file: Path) -> str:
     try:
-        return file.read_text(errors="replace")
+        return as_utf8(file.read_bytes()).decode(errors="replace")
     except OSError:
         return ""
 

@@ -12,6 +12,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from plait.input_file import as_utf8
 from plait.model import formats
 from plait.store.api import Put, StoreError
 from plait.store.limits import check_commit
@@ -61,7 +62,7 @@ def decode(data: bytes, name: str) -> Dump:
         except (ValueError, RecursionError, msgspec.DecodeError):
             raise refusal("is not a dump" if number == 1 else f"is damaged in line {number}") from None
 
-    first, *rest = data.removeprefix(b"\xef\xbb\xbf").rstrip().split(b"\n")
+    first, *rest = as_utf8(data).rstrip().split(b"\n")
     formats.check_json(name, first, field="plait_dump", known=VERSION)
     header = parse(1, first, _Header)
     lines = (parse(number, line, _Line) for number, line in enumerate(rest, 2))
