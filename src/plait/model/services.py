@@ -9,7 +9,7 @@ Declaration      the service settings in a container's labels
 Orchestration    the service settings of an orchestrator, such as Kubernetes
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import StrEnum
 from typing import ClassVar
 
@@ -126,20 +126,22 @@ class Readiness(StrEnum):
     UNREADY = "unready"
 
 
-class DeclaredPublication(msgspec.Struct, frozen=True, gc=False):
+class DeclaredPublication(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """Port `number` on the external `network` (an id), which is to forward to the service's port `target`."""
 
     network: str
     protocol: Protocol
     number: int
     target: int
+    listen: tuple[str, ...] = ()
 
 
 class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The service that a container's labels declare, and the container's state.
 
     `sequence` is higher for a backend that was added later. `is_drained`: the declarations have drained the
-    backend, and not a user.
+    backend, and not a user. `published_at` has the ports with `listen`, because older agents would publish
+    those of `published` at all addresses.
     """
 
     ports: tuple[ServicePort, ...]
@@ -148,6 +150,19 @@ class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defa
     readiness: Readiness = Readiness.READY
     sequence: int = 0
     is_drained: bool = False
+    published_at: tuple[DeclaredPublication, ...] = ()
+
+    @property
+    def publications(self) -> tuple[DeclaredPublication, ...]:
+        return *self.published, *self.published_at
+
+    def publishing(self, publications: Collection[DeclaredPublication]) -> "Declaration":
+        """Return the declaration with these published ports."""
+        return msgspec.structs.replace(
+            self,
+            published=tuple(publication for publication in publications if not publication.listen),
+            published_at=tuple(publication for publication in publications if publication.listen),
+        )
 
 
 class Orchestration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):

@@ -23,12 +23,14 @@ from plait.intent import Intent, IntentError, NotFound, Taken
 from plait.intent.errors import Stale
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
+from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.host_uplink import EVERY_ADDRESS
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -106,8 +108,11 @@ async def serve(
     except IntentError:
         await intent.declarations.declare(service.id, port.id, declaration)
         raise
-    published = (DeclaredPublication(outside, at.protocol, at.number, at.inside) for at in settings.published)
-    await intent.declarations.declare(service.id, port.id, replace(declaration, published=tuple(published)))
+    published = [
+        DeclaredPublication(outside, at.protocol, at.number, at.inside, at.listen)
+        for at in await _as_stored(intent, port, settings.published, external)
+    ]
+    await intent.declarations.declare(service.id, port.id, declaration.publishing(published))
 
 
 async def publish(intent: Intent, port: Port, numbers: Sequence[PortNumber], external: str | None) -> None:
@@ -117,10 +122,12 @@ async def publish(intent: Intent, port: Port, numbers: Sequence[PortNumber], ext
     """
     published = intent.published
     there = {
-        PortNumber(publication.number, publication.target_port, publication.protocol): publication
-        for publication in (await uses_of(published.store, port.id)).publications
+        PortNumber(at.number, at.target_port, at.protocol, listen=at.listen): at
+        for at in (await uses_of(published.store, port.id)).publications
     }
-    wanted = [PortNumber(mapping.number, mapping.inside, mapping.protocol) for mapping in numbers]
+    wanted = await _as_stored(intent, port, numbers, external)
+    # A label without an address is content with a port that `-p` has published at any.
+    by_others = {PortNumber(at.number, at.target, at.protocol) for at in there if not is_declared(there[at])}
     await published.unpublish_all(
         [
             publication.id
@@ -129,7 +136,7 @@ async def publish(intent: Intent, port: Port, numbers: Sequence[PortNumber], ext
         ]
     )
     for number in wanted:
-        if number not in there:
+        if number not in there and number not in by_others:
             await published.publish(
                 number,
                 name=publication_name(port.id, number.protocol, number.number),
@@ -137,6 +144,21 @@ async def publish(intent: Intent, port: Port, numbers: Sequence[PortNumber], ext
                 port=port.id,
                 host=port.host,
             )
+
+
+async def _as_stored(
+    intent: Intent, port: Port, numbers: Sequence[PortNumber], external: str | None
+) -> list[PortNumber]:
+    """Return the numbers as their published ports have them. Only the host uplink keeps `0.0.0.0` or `::`."""
+    stored = []
+    for at in numbers:
+        listen = at.listen
+        if len(listen) == 1 and listen[0] in EVERY_ADDRESS.values():
+            uplink = await find_host_uplink(intent.store)
+            if uplink is None or uplink.id != (external or await egress_network(intent, port.network)):
+                listen = ()
+        stored.append(PortNumber(at.number, at.inside, at.protocol, listen=listen))
+    return stored
 
 
 async def withdraw(intent: Intent, port: Port, kept: Collection[str]) -> None:

@@ -76,7 +76,7 @@ class Declarations(InProject):
                 await self.backends.add(service, port, declared=declaration)
         state = await self._commit(service, lambda before: _declared(before, port, declaration))
         refusals = await self._publish(state)
-        for each in declaration.published:
+        for each in declaration.publications:
             if each in refusals:
                 raise refusals[each]
         if declaration.readiness is Readiness.READY:
@@ -119,12 +119,12 @@ class Declarations(InProject):
         """Publish the declared ports that are missing; return the refusals."""
         refusals: dict[DeclaredPublication, IntentError | Invalid] = {}
         service = state.service.id
-        missing = [each for each in merging.merged(state.backends).published if not _has(state, each)]
+        missing = [each for each in merging.merged(state.backends).publications if not _has(state, each)]
         for each in missing:
             called = await network_names(self.store, [each.network], project=self.project)
             try:
                 await self.published.publish(
-                    PortNumber(each.number, each.target, each.protocol),
+                    PortNumber(each.number, each.target, each.protocol, listen=each.listen),
                     name=publication_name(service, each.protocol, each.number),
                     network=called[each.network],
                     service=service,
@@ -194,7 +194,7 @@ def _adopted(state: _State, declaration: Declaration) -> _State:
         service = replace(service, declared=Declaration(ports=service.ports, health=service.health))
     publications = [
         replace(each, name=publication_name(service.id, each.protocol, each.number))
-        if each.name == each.id and each.holder is None and _as_declared(each) in declaration.published
+        if each.name == each.id and each.holder is None and _as_declared(each) in declaration.publications
         else each
         for each in state.publications
     ]
@@ -208,7 +208,9 @@ def _adopted(state: _State, declaration: Declaration) -> _State:
 def _settled(state: _State) -> _State:
     wanted = merging.merged(state.backends)
     kept = [
-        each for each in state.publications if not is_declared(each) or _as_declared(each) in wanted.published
+        each
+        for each in state.publications
+        if not is_declared(each) or _as_declared(each) in wanted.publications
     ]
     service = merging.updated(state.service, wanted, {(each.protocol, each.target_port) for each in kept})
     try:
@@ -267,7 +269,7 @@ def _differences(state: _State, declaration: Declaration) -> Iterator[IntentErro
     asked, has = declaration.health, service.health
     if asked is not None and (has is None or (has.check, has.path) != (asked.check, asked.path)):
         yield IntentError(f"service {service.name!r} does not have the label's health check", way_out)
-    for each in declaration.published:
+    for each in declaration.publications:
         if not _has(state, each):
             yield IntentError(
                 f"port {each.number}/{each.protocol} is not published for port {each.target} of service "
@@ -281,4 +283,4 @@ def _has(state: _State, wanted: DeclaredPublication) -> bool:
 
 
 def _as_declared(of: Publication) -> DeclaredPublication:
-    return DeclaredPublication(of.network, of.protocol, of.number, of.target_port)
+    return DeclaredPublication(of.network, of.protocol, of.number, of.target_port, of.listen)

@@ -34,9 +34,9 @@ def merged(backends: Iterable[Backend]) -> Declaration:
         # The check of a container that takes no connections may fail at those that do.
         if each.readiness is declarations[0].readiness:
             health = health or each.health
-    for publication in (publication for each in declarations for publication in each.published):
+    for publication in (publication for each in declarations for publication in each.publications):
         published.setdefault((publication.protocol, publication.number), publication)
-    return Declaration(ports=tuple(ports.values()), health=health, published=tuple(published.values()))
+    return Declaration(ports=tuple(ports.values()), health=health).publishing(published.values())
 
 
 def updated(service: Service, wanted: Declaration, needed: Collection[Number]) -> Service:

@@ -47,7 +47,7 @@ def with_backends(endpoint: Endpoint, view: View) -> Endpoint:
     services = {}
     for id, backend in sorted(view.members("backends of port", endpoint.port).items()):
         assert isinstance(backend, Backend)
-        declared = backend.declared and replace(backend.declared, sequence=0, is_drained=False, published=())
+        declared = backend.declared and replace(backend.declared, sequence=0, is_drained=False).publishing(())
         if (health := view.get(BackendHealth, id)) is not None:
             services[backend.service] = _Membership(declared, health.is_alive, health.reason)
         elif declared is not None:
