@@ -166,7 +166,7 @@ speakers:
 	@scripts/setup $(LAB_TESTS) bgp
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/speakers $(PYTEST_ARGS)
 
-# Sites with a current Caddy.
+# Sites with a current Caddy, and with Traefik.
 proxies:
 	@scripts/setup $(LAB_TESTS) docker https dbus-daemon:dbus-daemon
 	@$(AS_ROOT) scripts/proxies $(PYTEST_ARGS)

@@ -24,6 +24,7 @@ def frontends(site: Site) -> list[Part]:
     if site.config.docker:
         # Imported here, because most hosts don't use Docker.
         from plait.frontends.docker.plugin import DockerPlugin
+        from plait.frontends.docker.traefik.provider import TraefikProvider
 
-        parts.append(DockerPlugin(site, attachments))
+        parts += DockerPlugin(site, attachments), TraefikProvider(site, attachments.containers)
     return [*parts, PlugCalls(attachments), Cni(attachments, site), Netavark(attachments, site)]

@@ -144,9 +144,7 @@ class PodmanContainer(msgspec.Struct, frozen=True):
         """Requests in the container's options. Raises Invalid."""
         asked = self.network_options.options or {}
         labels.refuse_unknown(asked, given_as="option")
-        for problem in labels.without_effect(asked):
-            raise Invalid(problem)
-        return labels.read(asked)
+        return labels.read_without_docker(asked)
 
 
 def refuse_unfit(network: PodmanNetwork) -> None:

@@ -305,6 +305,9 @@ HOST_REPORTS = report.prefix()
 standby = KeyPattern[str]("report/{host}/standby")
 """Empty; a host writes it before each of its standby copies."""
 
+traefik = KeyPattern[str]("report/{host}/traefik")
+"""The labels that the host's containers have for Traefik."""
+
 # -- Reports of hosts about their ports
 
 status = KeyPattern[str, str]("status/{host}/{port}")

@@ -10,6 +10,7 @@ from pathlib import Path
 import dns.message
 import pytest
 from tests.lab.host_uplink.edge import PRIVATE, Box, Stage, datagram_socket
+from tests.support.traefik import TRAEFIK, needs_traefik
 
 from plait.lab.image import IMAGE, PAGE
 from plait.lab.outside import FAR_V4
@@ -19,7 +20,6 @@ from plait.model.host_uplink import PROXY
 pytestmark = pytest.mark.slow
 
 
-TRAEFIK = shutil.which("traefik")
 TESTCONTAINERS = os.environ.get("TESTCONTAINERS_PATH")
 POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin"), default=None)
 PROGRAMS = [
@@ -105,7 +105,7 @@ def test_dnsmasq_takes_its_host_and_the_host_s_containers_for_local(stage: Stage
     assert not is_answered(stage.far)
 
 
-@pytest.mark.skipif(TRAEFIK is None, reason="traefik is not in PATH; conda-forge has it, and Debian not")
+@needs_traefik
 def test_traefik_finds_a_container_s_port_without_a_label(stage: Stage) -> None:
     stage.network("web", ours=["plait.gateway=docker"])
     stage.start("app", "web", run=(IMAGE, "httpd", "-f", "-h", "/"))

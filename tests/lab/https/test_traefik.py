@@ -3,30 +3,26 @@
 import json
 import re
 import shlex
-import shutil
 from pathlib import Path
 
 import pytest
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free
 from tests.lab.https.stage import Stage
+from tests.support.traefik import TRAEFIK, needs_traefik
 
 from plait.lab.image import IMAGE
 from plait.lab.internet.ca import DIRECTORY
 from plait.lab.waiting import wait_until
 
-TRAEFIK = shutil.which("traefik")
 PAGE = Path(__file__).parents[3] / "docs/how-to/traefik.md"
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(TRAEFIK is None, reason="traefik is not in PATH; conda-forge has it, and Debian not"),
-]
+pytestmark = [pytest.mark.slow, needs_traefik]
 
 
 def command_of_the_page(stage: Stage, network: str) -> list[str]:
     """Write the page's file; return the arguments of its `docker`, for the lab's image and CA."""
-    configuration, command = re.findall(r"```\w*\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    *_, configuration, command = re.findall(r"```\w*\n(.*?)```", PAGE.read_text(), re.DOTALL)
     folder = stage.lab.host("h2").directory
     (folder / "shop.yaml").write_text(configuration)
     command = command.replace("\\\n", "").replace("--network web", f"--network {network}")

@@ -142,3 +142,23 @@ def test_labels_without_effect_are_named() -> None:
         "label 'Plait_Publish' has no effect: write plait.publish",
     ]
     assert list(labels.without_effect({"plait.health": "tcp", "plait.service": "web:80"})) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [
+        ("127.0.0.1:7071:80", PortNumber(7071, 80, listen=("127.0.0.1",))),
+        ("[::1]:53/udp", PortNumber(53, 53, Protocol.UDP, listen=("::1",))),
+        ("127.0.0.1:80, [::1]:80:80", PortNumber(80, 80, listen=("127.0.0.1", "::1"))),
+    ],
+)
+def test_a_published_port_s_label_takes_an_address(text: str, number: PortNumber) -> None:
+    assert labels.read({"plait.publish": text}).published == (number,)
+
+
+@pytest.mark.parametrize(
+    "text", [":7071:80", "[]:7071:80", "localhost:7071:80", "::1:7071:80", "127.0.0.1::80", "127.0.1:7071:80"]
+)
+def test_an_empty_or_wrong_address_in_a_label_publishes_nothing(text: str) -> None:
+    with pytest.raises(Invalid, match=r"write it like 127\.0\.0\.1:8080:80"):
+        labels.read({"plait.publish": text})

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.describing import Describer, lacks_default_route, member_of
+from plait.frontends.docker.describing import Describer, is_labelled, lacks_default_route, member_of
 from plait.frontends.docker.dns_servers import DnsServers
 from plait.frontends.docker.endpoints import PREFIX, DockerEndpoints
 from plait.frontends.docker.engine import Container, DockerEngine, DockerEvent
@@ -364,7 +364,7 @@ class ContainerFollower:
     async def _note_guest(self, id: str, container: Container | None) -> None:
         """Note whether a container is a labelled guest, and have its present and former owner inspected."""
         before, owner = self._guests.get(id), None
-        if container is not None and container.owner and any(map(labels.is_ours, container.labels)):
+        if container is not None and container.owner and is_labelled(container):
             owner = await self._owner_of(container)
         if container is not None and owner is not None:
             member = member_of(container, {}, self._readiness(container))

@@ -18,7 +18,7 @@ from plait.frontends.engines.containers import Container, ContainerEndpoint, Mem
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import has_router_egress
-from plait.model import checks
+from plait.model import checks, traefik
 from plait.model.checks import Invalid
 from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
 from plait.model.entities import Port
@@ -32,6 +32,11 @@ from plait.model.topology import span
 def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Readiness) -> Member:
     """Return a container or a guest with its labels, and with those of its swarm's service."""
     member = read_member(container.title, container.labels, of_service)
+    if traefik.is_enabled(own := container.labels):
+        exposed, is_proxy = container.exposed_tcp_ports, labels.TRAEFIK in own
+        member = replace(
+            member, traefik=traefik.TraefikLabels.of(member.name, own, exposed, is_proxy=is_proxy)
+        )
     return replace(
         member,
         id=container.id,
@@ -150,6 +155,9 @@ class Describer:
             project=docker.project,
             network=docker.network,
             engine_network=docker.id,
+            engine_name=next(
+                name for name, at in container.network_settings.networks.items() if at is joined
+            ),
             names=tuple(_dns_names(container, joined)),
             options=ContainerSettings(groups=tuple(sorted(groups))),
             external=docker.external,
@@ -157,6 +165,11 @@ class Describer:
             if label
             else "",
         )
+
+
+def is_labelled(container: Inspected) -> bool:
+    """Whether a container has labels that Plait reads."""
+    return any(map(labels.is_ours, container.labels)) or traefik.is_enabled(container.labels)
 
 
 def lacks_default_route(container: Inspected) -> bool:

@@ -25,6 +25,7 @@ from plait.model.checks import Invalid
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.services import Readiness
+from plait.model.traefik import TraefikLabels
 
 REFUSED = "can't have what it asks for"
 
@@ -44,10 +45,11 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     remedy: str = ""
     problems: tuple[str, ...] = ()
     swarm_service: ContainerSettings | None = None
+    traefik: TraefikLabels | None = None
 
 
 class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A container's place in one network. `engine_network`: the engine's own id of that network.
+    """A container's place in one network. The engine knows that by `engine_network` and `engine_name`.
 
     `names` None: the port keeps those that it was created with. `options` apply to this endpoint alone.
     `external`: see `publishing.outside_of`.
@@ -57,6 +59,7 @@ class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
     project: str
     network: str
     engine_network: str = ""
+    engine_name: str = ""
     names: tuple[str, ...] | None = None
     options: ContainerSettings = ContainerSettings()
     external: str | None = None
@@ -199,6 +202,14 @@ def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSet
     return tuple(name for name in names if name.lower() not in taken)
 
 
+def _aliases(container: Container, names: Iterable[str], network: NetworkFacts) -> tuple[str, ...]:
+    """Return a port's free names, and then those by which other hosts find its members for Traefik."""
+    ready = (member.traefik for member in container.members if member.readiness is Readiness.READY)
+    for_traefik = sorted({labelled.alias for labelled in ready if labelled})[: MAX_ALIASES - 1]
+    free = free_names(names, network, *(member.settings for member in container.members))
+    return (*free[: MAX_ALIASES - len(for_traefik)], *for_traefik)
+
+
 def _plan_port(
     container: Container, endpoint: ContainerEndpoint, network: NetworkFacts, problems: list[str]
 ) -> PortPlan:
@@ -218,10 +229,9 @@ def _plan_port(
     for guest in container.members[1:]:
         with suppress(IntentError):
             of_guests |= network.groups_asked(guest.settings)
-    asked = (member.settings for member in container.members)
     return PortPlan(
         endpoint=endpoint,
-        aliases=None if endpoint.names is None else free_names(endpoint.names, network, *asked)[:MAX_ALIASES],
+        aliases=None if endpoint.names is None else _aliases(container, endpoint.names, network),
         groups=frozenset(labelled | network.groups_naming(container.workload)),
         labelled=frozenset(labelled),
         of_guests=frozenset(of_guests),

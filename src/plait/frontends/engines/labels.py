@@ -5,14 +5,18 @@ plait.health=http:/healthz       the health check of its service
 plait.groups=servers,monitored   its security groups; plait.group is the same
 plait.domains=*.example.com:443  its only egress; plait.domain is the same
 plait.publish=8080:80            external port 8080 is forwarded to its service, or to it alone
+plait.publish=127.0.0.1:8080:80  the same, at this address of the host alone
 plait.routes=10.8.0.0/24         it forwards packets from these addresses, as a VPN does
+plait.traefik=8099               it runs Traefik, which reads all hosts' routes at 127.0.0.1:8099
 
 A feature may add a label of its own, whose text only that feature reads.
 """
 
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import lru_cache
+from itertools import combinations
 from typing import Protocol, cast
 
 import msgspec
@@ -20,17 +24,18 @@ import msgspec
 from plait import features
 from plait.frontends.engines.domain_groups import Destination, destination
 from plait.intent import Intent
-from plait.intent.external.publishing import PortNumber, parse_number
+from plait.intent.external.publishing import PortNumber, merged, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.faults import Fault
+from plait.model.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
-ROUTES = "plait.routes"
+ROUTES, TRAEFIK = "plait.routes", "plait.traefik"
 GROUPS = ("plait.groups", "plait.group")
 DOMAINS = ("plait.domains", "plait.domain")
 OF_FEATURES = {feature.label: feature.name for feature in features.FEATURES if feature.label}
@@ -39,9 +44,10 @@ OPTIONS = {
     for feature in features.FEATURES
     for option in feature.label_options
 }
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, *OF_FEATURES, *OPTIONS)
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, TRAEFIK, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
 _COMPOSE = "com.docker.compose."
+_WITH_ADDRESS = re.compile(r"(\[[^]]*\]|[^:.]*\.[^:]*):(.*)")
 
 
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,6 +71,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     exposed: tuple[int, ...] = ()
     workload: str | None = None
     routes: tuple[str, ...] = ()
+    traefik_port: int | None = None
 
 
 Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
@@ -123,7 +130,7 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
     return any(
-        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, *OF_FEATURES, *OPTIONS)
+        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, TRAEFIK, *OF_FEATURES, *OPTIONS)
         for name in labels
     )
 
@@ -186,8 +193,9 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
             health=None if health is None else health.of(None),
             groups=groups,
             domains=read_domains(labels),
-            published=tuple(parse_number(item) for item in _split_list(labels.get(PUBLISH, ""))),
+            published=_read_published(labels.get(PUBLISH, "")),
             routes=_read_routes(labels[ROUTES]) if ROUTES in labels else (),
+            traefik_port=_read_traefik(labels[TRAEFIK]) if TRAEFIK in labels else None,
             of_features=tuple((name, labels[name]) for name in OF_FEATURES if name in labels),
             options=tuple((name, labels[name]) for name in OPTIONS if name in labels),
         )
@@ -195,10 +203,47 @@ def read(labels: Mapping[str, str]) -> ContainerSettings:
         raise Invalid(f"labels can't be followed: {error}") from None
 
 
+def read_without_docker(labels: Mapping[str, str]) -> ContainerSettings:
+    """As `read`, for engines that refuse a container whose label would have no effect."""
+    settings = read(labels)
+    for problem in without_effect(labels):
+        raise Invalid(problem)
+    if TRAEFIK in labels:
+        raise Invalid(f"label {TRAEFIK} works only with Docker", "leave it out")
+    return settings
+
+
+def _read_published(text: str) -> tuple[PortNumber, ...]:
+    """Read a list of `[ADDRESS:]NUMBER[:TARGET][/PROTOCOL]`. An IPv6 address is in brackets, as for `-p`."""
+    numbers = []
+    for item in _split_list(text):
+        address, rest = match.groups() if (match := _WITH_ADDRESS.fullmatch(item)) else ("", item)
+        try:
+            numbers.append(replace(parse_number(rest), listen=listen_addresses([address])))
+        except Invalid:
+            if not address and item.count(":") < 2:
+                raise
+            remedy = "write it like 127.0.0.1:8080:80/tcp or [::1]:8080:80"
+            raise Invalid(f"port {item!r} can't be read", remedy) from None
+    if not any(number.listen for number in numbers):
+        return tuple(numbers)
+    numbers = merged(replace(number, target=number.inside) for number in numbers)
+    for one, other in combinations(numbers, 2):
+        if (one.number, one.protocol) == (other.number, other.protocol):
+            raise Invalid(f"port {one.number} has the targets {one.target} and {other.target}", "choose one")
+    return tuple(numbers)
+
+
 def _read_routes(text: str) -> tuple[str, ...]:
     if not _split_list(text):
         raise Invalid(f"label {ROUTES} is empty", "name prefixes like 10.8.0.0/24, or 0.0.0.0/0 for all")
     return tuple(str(checks.prefix(item)) for item in _split_list(text))
+
+
+def _read_traefik(text: str) -> int:
+    if not re.fullmatch(r"\s*[0-9]{1,5}\s*", text) or not 0 < int(text) < 1 << 16:
+        raise Invalid(f"label {TRAEFIK} is {text!r}", "name a port that is free in the container, like 8099")
+    return int(text)
 
 
 def _split_list(text: str) -> list[str]:

@@ -64,9 +64,7 @@ class PodmanLabels:
         self._report_problem(problem)
         if stored is None:
             raise Invalid(f"the labels of container {container[:12]} can't be read: {problem}. {_WAY_OUT}")
-        settings = labels.read(stored)
-        for ignored in labels.without_effect(stored):
-            raise Invalid(ignored)
+        settings = labels.read_without_docker(stored)
         if self._site.engine.view.members("ports of namespace", namespace):
             settings = ContainerSettings(groups=settings.groups, domains=settings.domains)
         return msgspec.structs.replace(settings, workload=labels.workload_of(stored))

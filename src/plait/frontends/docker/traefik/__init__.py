@@ -1,0 +1,12 @@
+"""The routes of all hosts' labelled containers, for Traefik's HTTP provider.
+
+    labels --> the host's report --> store --> replica --+
+    a ready container's alias --> reach plane --> view --+--> 127.0.0.1:PORT inside Traefik's container
+
+    options.py    the options that Traefik's labels can set
+    decoding.py   labels as a tree of checked options
+    routes.py     a container's routers and services, and the configuration of all containers
+    provider.py   the agent's part, which writes the report and answers Traefik
+
+`docs/design/traefik.md` has the reasons and the hard cases.
+"""
