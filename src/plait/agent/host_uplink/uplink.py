@@ -131,6 +131,7 @@ class HostUplink(DevicePart):
         self._unrouted: tuple[str, ...] = ()
         self._forwarding: dict[int, str] = {}
         self._firewall = HostFirewall()
+        self._is_judged = False
         self._foreign = nftables.ForeignChanges()
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
@@ -237,13 +238,15 @@ class HostUplink(DevicePart):
     async def _reconcile(self) -> None:
         """Keep the desired state, for as long as the view has a host uplink."""
         self._suspects = set(_ALL)
-        while (wanted := self._desired()) is not None:
+        wanted = self._desired()
+        while wanted is not None:
             suspects, self._suspects = self._suspects, set()
             try:
                 if "link" in suspects or self._settled != set(wanted.candidates):
                     await self._choose_routed_subnets(wanted.candidates)
                     if (chosen := self._desired()) is None or chosen.candidates != wanted.candidates:
                         self._suspects |= suspects | {"link"}
+                        wanted = chosen
                         continue
                     wanted = chosen
                 await self._apply(wanted, suspects)
@@ -253,7 +256,7 @@ class HostUplink(DevicePart):
                 self._suspects |= _ALL
             self._report(wanted)
             self.confirmed()
-            await self._wait_for_change(wanted, after_notices=bool(suspects))
+            wanted = await self._wait_for_change(wanted, after_notices=bool(suspects))
 
     async def _choose_routed_subnets(self, wanted: Collection[RoutedSubnet]) -> None:
         """Put the subnets that this host can route into the view."""
@@ -302,25 +305,32 @@ class HostUplink(DevicePart):
             await to_its_end(rules)
             self._translated, self._forwarding = wanted, settings
         self._settled = set(wanted.candidates)
-        if "firewalls" in suspects or self._firewall.has_legacy_changed():
+        if is_reread := "firewalls" in suspects or self._firewall.has_legacy_changed():
             await to_its_end(self._firewall.open)
-            is_changed = True
             if self._firewall.bridges != self._kernel.named_bridges:
                 self._kernel.named_bridges = self._firewall.bridges
                 self._suspects.add("table")
-        if is_changed:
+        # Only the status needs the verdict on new ports, so it waits for a pause in the starts.
+        self._is_judged &= not is_changed
+        if is_reread or (before == wanted and not self._is_judged):
             await to_its_end(partial(self._firewall.judge, self._ports.held))
+            self._is_judged = True
 
-    async def _wait_for_change(self, applied: DesiredUplink, *, after_notices: bool) -> None:
-        """Return when the view demands another state, when a notice has come, or after `CHECK_S`."""
+    async def _wait_for_change(self, applied: DesiredUplink, *, after_notices: bool) -> DesiredUplink | None:
+        """Return the desired state when it has changed, when a notice has come, or after `CHECK_S`."""
         began = monotonic()
         pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
-        while self._desired() == applied:
-            left_s = began + (pause_s if self._suspects else CHECK_S) - monotonic()
-            if left_s <= 0:
-                return
+
+        def left_s() -> float:
+            return (
+                began + (pause_s if self._suspects else CHECK_S if self._is_judged else QUIET_S) - monotonic()
+            )
+
+        while True:
+            await wait_at_most(self._wake, left_s())
             self._wake.clear()
-            await wait_at_most(self._wake, left_s)
+            if (wanted := self._desired()) != applied or left_s() <= 0:
+                return wanted
             self._report(applied)
 
     async def _remove(self) -> None:
