@@ -12,7 +12,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from plait.adoption import checks
+from plait.adoption import checks, shown_ports
 from plait.adoption.facts import Cluster, ClusterNetwork, Selection, Server
 from plait.adoption.plan import Action, Plan, Step
 from plait.frontends.docker.adoption.records import Adoption, Swap
@@ -263,6 +263,7 @@ class Planner:
         if adoption.is_on_plait:
             self.plan.networks[name] = adoption.wanted.options[options.NETWORK]
             self.plan.note(checks.of_driver(self.server, self._cluster, adoption))
+            self.plan.note(shown_ports.findings(self.server, adoption.wanted))
 
     # -- definitions
 

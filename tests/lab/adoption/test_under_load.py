@@ -1,6 +1,5 @@
 """Traefik, a shared network and three projects are adopted while clients use them. `-s` shows the pauses."""
 
-import shutil
 import socket
 import threading
 import time
@@ -12,6 +11,7 @@ from itertools import pairwise
 import pytest
 from tests.lab.adoption.server import Server
 from tests.lab.host_uplink.test_programs import PROGRAMS
+from tests.support.traefik import TRAEFIK, needs_traefik
 
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4
@@ -20,7 +20,6 @@ from plait.net.namespaces import inside
 
 pytestmark = pytest.mark.slow
 
-TRAEFIK = shutil.which("traefik")
 PROJECTS = ("blog", "notes", "wiki")
 
 
@@ -59,7 +58,7 @@ def load(requests):
         print(f"{name}: {len(seen)} answers, longest pause {max(b - a for a, b in pairwise(seen)):.1f} s")
 
 
-@pytest.mark.skipif(TRAEFIK is None, reason="traefik is not in PATH; conda-forge has it, and Debian not")
+@needs_traefik
 def test_a_server_with_traefik_is_adopted_under_load(h1: Server, tmp_path):
     h1.network("proxy")
     mounts = f"--volume={TRAEFIK}:/traefik:ro", f"--volume={h1.engine.socket}:/var/run/docker.sock"
