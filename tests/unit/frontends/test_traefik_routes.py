@@ -8,6 +8,7 @@ import yaml
 from msgspec.structs import replace
 from tests.support.traefik import random_labels
 
+from plait.diagnose.bundle.redaction import Redactor
 from plait.frontends.docker.traefik.routes import Server, configuration, refusals
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, NetworkFacts, plan
@@ -15,6 +16,7 @@ from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.checks import Invalid
 from plait.model.services import Readiness
 from plait.model.traefik import TraefikLabels
+from plait.store import keys
 
 
 def labelled(*texts: str, name: str = "blog") -> TraefikLabels:
@@ -108,3 +110,8 @@ def test_only_a_ready_container_has_the_alias_of_its_labels(readiness: Readiness
 def test_traefik_s_own_label_needs_a_port(text: str) -> None:
     with pytest.raises(Invalid, match="name a port that is free in the container"):
         labels.read({"plait.traefik": text})
+
+
+def test_a_support_bundle_has_a_host_s_other_reports_but_no_labels() -> None:
+    kept, _ = Redactor(()).records({keys.traefik("h1"): b"{}", keys.standby("h1"): b""})
+    assert list(kept) == [keys.standby("h1")]

@@ -12,7 +12,7 @@ from typing import Any
 
 from plait.model.entities import ANNEX_FLAGS
 from plait.store import keys
-from plait.store.kinds import BUNDLED, folder_of, kinds_with
+from plait.store.kinds import BUNDLED, folder_of, kind_at, kinds_with
 
 HIDDEN = "***"
 
@@ -35,6 +35,11 @@ _FORMS = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+
+
+def _is_bundled(key: str) -> bool:
+    """Kinds with and without the trait may share a folder."""
+    return folder_of(key) in _FOLDERS and ((kind := kind_at(key)) is None or BUNDLED in kind.traits)
 
 
 class Redactor:
@@ -64,7 +69,7 @@ class Redactor:
         kept, left_out = {}, Counter[str]()
         for key, value in sorted(stored.items()):
             kind = folder_of(key)
-            record = self._record(key, value.decode(errors="replace")) if kind in _FOLDERS else None
+            record = self._record(key, value.decode(errors="replace")) if _is_bundled(key) else None
             if record is None:
                 left_out[kind] += 1
             else:
