@@ -390,3 +390,12 @@ def test_a_project_sees_its_entrances_on_the_map_without_their_external_network(
     )
     expect(page.locator(".endpoint[data-exposed=true]")).to_have_count(2)
     expect(page.get_by_label("web-1, up")).to_have_attribute("title", re.compile("open at 203.0.113.80"))
+
+
+def test_a_port_on_loopback_is_shown_with_its_address(show):
+    rows = [{"published": "9090/tcp", "listen": listen} for listen in (["127.0.0.1", "::1"], ["0.0.0.0"], [])]
+    script = """async (rows) => {
+        const main = document.querySelector("script[type=module]").src;
+        return rows.map((await import(new URL("data/cluster.js", main))).entranceOf);
+    }"""
+    assert show().evaluate(script, rows) == ["127.0.0.1:9090/tcp, [::1]:9090/tcp", "9090/tcp", "9090/tcp"]

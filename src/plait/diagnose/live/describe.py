@@ -248,5 +248,6 @@ def _describe_published_port(lens: RecordLens, publication: Publication) -> summ
         published=published,
         port=publication.port and lens.name(port_key(publication.port), project),
         service=publication.service and lens.name(keys.service(publication.service), project),
+        listen=publication.listen,
         target_port=publication.target_port,
     )

@@ -177,10 +177,14 @@ class FloatingSummary(Summary, frozen=True, kw_only=True, tag="floating"):
 
 
 class PublishedSummary(Summary, frozen=True, kw_only=True, tag="published"):
-    """A published port like `8080/tcp`, and the port or service to which it is forwarded."""
+    """A published port like `8080/tcp`, and the port or service to which it is forwarded.
+
+    `listen`: the host's addresses at which it is open; all if it names none.
+    """
 
     network: str
     published: str
+    listen: tuple[str, ...]
     port: str | None
     service: str | None
     target_port: int

@@ -4,7 +4,7 @@
 // The server's nodes are those that rules are written for. Here a device is a client outside, a proxy's request comes
 // from its site, and a group of one Compose service has that service's name.
 
-import { shownName } from "./cluster.js";
+import { entranceOf, shownName } from "./cluster.js";
 
 const OUTSIDE = ["domain", "address", "internet"];
 const ENTRANCES = ["http-route", "floating", "published"];
@@ -48,7 +48,7 @@ export class Boxes {
     this.#hasPeers = this.#own("peering").some((each) => each.state === "joined");
     /** Each entrance with each endpoint behind it, as `{from, to, row, port}`. */
     this.entrances = ENTRANCES.flatMap((kind) => this.#own(kind)).flatMap((row) => {
-      const from = boxOf("in", { kind: row.kind, name: row.address ?? row.published ?? row.name });
+      const from = boxOf("in", { kind: row.kind, name: entranceOf(row) ?? row.name });
       const targets = cluster.behind(row).flatMap(({ name }) => (this.#boxOfPort.has(name) ? name : []));
       return targets.map((port) => ({ from, to: this.#boxOfPort.get(port), row, port }));
     });

@@ -8,6 +8,11 @@ const SELECTABLE = ["port", "service", "network", "host", "router", "group"];
 /** Compare names as people do: h2 comes before h10. */
 export const compare = new Intl.Collator("en", { numeric: true }).compare;
 export const bySeverity = (one, other) => WORST_FIRST.indexOf(one.state) - WORST_FIRST.indexOf(other.state);
+/** Return a floating IP's address, or a published port with the addresses that it is limited to. */
+export function entranceOf({ address, published, listen = [] }) {
+  if (!listen.length || listen.some((each) => ["0.0.0.0", "::"].includes(each))) return address ?? published;
+  return listen.map((each) => `${each.includes(":") ? `[${each}]` : each}:${published}`).join(", ");
+}
 export const keyOf = (row) => `${row.kind}:${row.id}`;
 /** Return the name by which users know an object: a port goes by its container. */
 export const shownName = (row) => row.container ?? row.of_device ?? row.name;
@@ -63,7 +68,7 @@ export class Cluster {
       const problem = row.kind === "service" && problemOf.get(qualified(row.project, row.name));
       if (!ways.length && !problem) return row;
       const state = problem && { state: problem.severity === "error" ? "error" : "degraded", reason: problem.text };
-      return { ...row, outside: ways.map((each) => each.address ?? each.published), ...state };
+      return { ...row, outside: ways.map(entranceOf), ...state };
     };
     for (const kind of ["port", "service"]) this.#kinds.set(kind, this.all(kind).map(completed));
   }

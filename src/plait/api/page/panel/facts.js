@@ -1,6 +1,6 @@
 // The facts that the panel lists for each kind of object.
 
-import { bySeverity } from "../data/cluster.js";
+import { bySeverity, entranceOf } from "../data/cluster.js";
 import { Link, Links, Message, State, html, joined, useLimit } from "../parts.js";
 import { inOrder, trafficOf } from "../views/rules.js";
 
@@ -36,7 +36,7 @@ export function factsOf(cluster, row) {
 
 const mono = (text) => text && html`<span class="mono">${text}</span>`;
 const message = (text) => text && html`<p class="quiet"><${Message} text=${text} /></p>`;
-const published = (each) => `${each.published} on ${each.network} → ${each.target_port}`;
+const published = (each) => `${entranceOf(each)} on ${each.network} → ${each.target_port}`;
 const rate = (direction, kbitS) => kbitS && `${direction} ${kbitS / 1000} Mbit/s`;
 
 /** A backend that fails its health check is marked as dead, although its port is up. */
@@ -81,7 +81,7 @@ const KINDS = {
     Routers: [...new Set(of("interface").map((each) => each.router))].map((name) => link("router", name)),
     "External gateway of": of("router", "gateway"),
     "Floating IPs": of("floating").map((each) => html`${mono(each.address)} ${each.port}`),
-    "Published ports": of("published").map((each) => `${each.published} → ${each.port ?? each.service}`),
+    "Published ports": of("published").map((each) => `${entranceOf(each)} → ${each.port ?? each.service}`),
     Services: of("service"),
     Endpoints: of("port"),
   }),

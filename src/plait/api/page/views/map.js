@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo } from "../vendor/hooks.js";
 import { go, href } from "../data/address.js";
-import { bySeverity, keyOf, shownName } from "../data/cluster.js";
+import { bySeverity, entranceOf, keyOf, shownName } from "../data/cluster.js";
 import { columnsOf, linesOf, placer } from "../data/layout.js";
 import { Empty, Mark, NoMatch, counted, html, joined, useLimit } from "../parts.js";
 
@@ -133,7 +133,7 @@ function entrances(cluster, network, link) {
   const isUnshown = (each) => !cluster.named("network", each.network, each.project);
   return [...of(network), ...ofTargets.flatMap(of).filter(isUnshown)].map((each) => {
     const target = cluster.named(each.service ? "service" : "port", each.service ?? each.port, each.project);
-    const text = `${each.address ?? each.published}${target ? ` → ${shownName(target)}` : ""}`;
+    const text = `${entranceOf(each)}${target ? ` → ${shownName(target)}` : ""}`;
     return { row: target ?? network, text, attributes: link(keyOf(target ?? network), [each]) };
   });
 }
