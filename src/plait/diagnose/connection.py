@@ -154,6 +154,10 @@ class ConnectionCheck:
         reason = self._unready.get(port.id) or self._answer_denial(port, Direction.INGRESS, attempt)
         return Arrival(port, judgement, reason)
 
+    def ingress(self, sender: Port, receiver: Port, attempt: Attempt) -> Judgement:
+        """Return the receiver's verdict on a first packet, also on one that the sender's groups drop."""
+        return self._judge_port(receiver, Direction.INGRESS, attempt, peer=sender)
+
     def denial(self, sender: Port | None, receiver: Port | None, attempt: Attempt) -> str:
         """Return why security groups deny a connection, on whichever path; "" if they allow it.
 

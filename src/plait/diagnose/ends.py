@@ -34,11 +34,13 @@ class Pair(NamedTuple):
 class Ends:
     """Finds the pairs of one question. Its methods raise StoreError."""
 
-    def __init__(self, store: Store, project: str, knowledge: AgentKnowledge) -> None:
+    def __init__(
+        self, store: Store, project: str, knowledge: AgentKnowledge, *, lookup: PortLookup | None = None
+    ) -> None:
         self._store = store
         self._project = project
         self._knowledge = knowledge
-        self._lookup = PortLookup(store, project)
+        self._lookup = lookup or PortLookup(store, project)
         self._records: dict[str, QuestionRecords] = {}
         self._egress: dict[str, Egress] = {}
         self._joined: dict[str, frozenset[str]] = {}

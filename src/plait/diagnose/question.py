@@ -12,6 +12,7 @@ import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
+from plait.diagnose.stand_ins import is_stand_in
 from plait.diagnose.targets import Target, resolve
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
@@ -184,8 +185,9 @@ class QuestionRecords:
         """Return by id why ports can't be reached; reachable ones are missing."""
         await self.reading.hosts()
         hosts = self.stored.hosts
-        statuses = await read_statuses(self.store, self._ports.values())
-        reasons = {port.id: not_ready(port, hosts, statuses.get(port.id)) for port in self._ports.values()}
+        ports = [port for port in self._ports.values() if not is_stand_in(port)]
+        statuses = await read_statuses(self.store, ports)
+        reasons = {port.id: not_ready(port, hosts, statuses.get(port.id)) for port in ports}
         return {id: reason for id, reason in reasons.items() if reason and id not in self.assumed_up}
 
     async def _read_holders(self, networks: Iterable[str], addresses: Iterable[str]) -> None:

@@ -1,7 +1,9 @@
 """Remedies: the command that lets a refused packet pass, and the faults that agents report. Pure."""
 
 from collections.abc import Iterable, Mapping
+from itertools import chain
 
+from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
@@ -9,7 +11,7 @@ from plait.model.entities import Health, Port
 from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES, TAP_MAC, TAP_OFFLOADS
 from plait.model.faults import FaultKind
 from plait.model.openings import opening
-from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction
+from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Group
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
@@ -30,11 +32,64 @@ def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attemp
 
 
 def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
-    """Return the command that allows an attempt from or to this address alone."""
-    rule = denial.rule
+    """Return the command that allows an attempt from or to this peer alone.
+
+    A service of Compose gets another address at each deployment, so its rules name a security group.
+    """
+    if other_remedy := _instead_of_rule(stored, denial):
+        return other_remedy
+    check, port = ConnectionCheck(stored, {}), denial.port
+    holders = check.holders(
+        (id, attempt.other(denial.direction)) for id in sorted(check.joined(port.network))
+    )
+    peer = next((holder for holder in holders if holder.application and holder.project == port.project), None)
+    if peer is None or attempt.domain:
+        option = _peer_option(stored, attempt, denial.direction)
+        return f"'{_add_rule(stored, denial, attempt, option)}' allows it"
+    denials, notes = [(denial, peer)], []
+    if denial.direction is Direction.EGRESS and not (inward := check.ingress(port, peer, attempt)).is_allowed:
+        if other_remedy := _instead_of_rule(stored, inward):
+            notes.append(f" at the sender; at the receiver, {other_remedy}")
+        else:
+            denials.append((inward, port))
+    commands = []
+    for judgement, named in denials:
+        if not named.application:
+            option = _peer_option(stored, attempt, judgement.direction)
+        elif group := _group_of_service(stored, named, judgement.port):
+            option = f"--group {group.name}"
+            notes += [] if group.containers == (named.workload,) else [f", for all members of {group.name}"]
+        else:
+            name = (named.workload or "").replace("/", "-")
+            commands.append(
+                f"plait group create {name} --isolated --ingress allow --container {named.workload}"
+            )
+            option = f"--group {name}"
+        commands.append(_add_rule(stored, judgement, attempt, option))
+    return f"'{' && '.join(dict.fromkeys(commands))}' allows it{''.join(notes)}"
+
+
+def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
+    """Return a group that names only the service of a port, or else one that sets it apart from `other`."""
+    groups = [stored.groups[id] for id in port.groups if id in stored.groups]
+    own = (group for group in groups if group.containers == (port.workload,))
+    apart = (
+        group
+        for group in groups
+        if not (group.is_personal or group.name.startswith("plait-"))
+        and (group.id not in other.groups or port.workload == other.workload)
+    )
+    return next(chain(own, apart), None)
+
+
+def _deciding_group(stored: Stored, denial: Judgement) -> str:
     default = denial.port.groups[0] if denial.group is None else denial.group.id
-    group = default if rule is None else rule.group
-    name = stored.name_of("group", group)
+    return stored.name_of("group", default if denial.rule is None else denial.rule.group)
+
+
+def _instead_of_rule(stored: Stored, denial: Judgement) -> str:
+    """Return the remedy for a denial that no new rule overrides; "" if one does."""
+    rule, name = denial.rule, _deciding_group(stored, denial)
     if name == CLOSED:
         return f"no rule opens the port while {denial.port.why_closed}"
     if rule is None and denial.port.pod is not None and name.startswith(KUBERNETES):
@@ -44,14 +99,19 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
         return f"'plait connect {name} {other}' lets them reach each other"
     if rule is not None and rule.priority == MAX_PRIORITY:
         return f"'plait rule remove {name} {rule.name}' removes that rule"
+    return ""
+
+
+def _add_rule(stored: Stored, denial: Judgement, attempt: Attempt, peer_option: str) -> str:
+    rule = denial.rule
     options = [
         *(["--egress"] if denial.direction is Direction.EGRESS else []),
         *([] if rule is None else [f"--priority {rule.priority + 1}"]),
         f"--protocol {attempt.protocol}",
         *([f"--port {attempt.number}"] if attempt.protocol.has_ports else []),
-        _peer_option(stored, attempt, denial.direction),
+        peer_option,
     ]
-    return f"'plait rule add {name} {' '.join(options)}' allows it"
+    return f"plait rule add {_deciding_group(stored, denial)} {' '.join(options)}"
 
 
 def _peer_option(stored: Stored, attempt: Attempt, direction: Direction) -> str:
@@ -79,10 +139,20 @@ def route(path: PacketPath, target: str) -> str:
     )
 
 
+def share_network(stored: Stored, sender: Port, receiver: Port) -> str:
+    """Return how two services of Compose get a common network; "" for other ports."""
+    if not (sender.application and receiver.application and sender.project == receiver.project):
+        return ""
+    network = stored.name_of("network", receiver.network)
+    return f"add {network} to 'networks:' of {sender.workload} in its Compose file"
+
+
 def join(stored: Stored, one: Port, other: Port) -> str:
     """Return how to join the networks of two ports, which no router joins yet."""
     if one.project != other.project:
         return "'plait router peer add' joins routers of two projects, once both ask for it"
+    if by_compose := share_network(stored, one, other):
+        return by_compose
     ends = [stored.networks[port.network] for port in (one, other) if port.network in stored.networks]
     internal = next((network for network in ends if network.is_internal), None)
     if internal is not None:

@@ -17,6 +17,7 @@ from plait.diagnose.missing_address import missing_address
 from plait.diagnose.question import NOTHING, AgentKnowledge, QuestionRecords
 from plait.diagnose.remedy import Reports
 from plait.diagnose.service import Served, ServiceCheck, backend_addresses
+from plait.diagnose.stand_ins import StandInLookup, is_stand_in
 from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
 from plait.diagnose.to_outside import Leaving
 from plait.intent.errors import IntentError
@@ -137,7 +138,7 @@ async def why(
 
     Raises NotFound, Invalid, NoAddress, StoreError.
     """
-    ends = Ends(store, project, knowledge)
+    ends = Ends(store, project, knowledge, lookup=StandInLookup(store, project))
     pairs = await ends.pairs(
         source,
         target,
@@ -413,7 +414,7 @@ def _shares_group(sender: Port, entering: Entering, stored: Stored) -> bool:
 def _with_endpoint_notes(answer: WhyVerdict) -> WhyVerdict:
     """Add a note if the connection is forwarded to an address that the endpoint does not have.
 
-    Add one, too, for each end that has a path which Plait does not judge.
+    Add one, too, for each end that has a path which Plait does not judge, or that does not run.
     """
     stored = answer.stored
     subnets = {id: subnet.name for id, subnet in stored.subnets.items()}
@@ -424,6 +425,11 @@ def _with_endpoint_notes(answer: WhyVerdict) -> WhyVerdict:
     ]
     notes += (
         unfiltered_note(port) for port in (answer.source, answer.target) if port and port.foreign_networks
+    )
+    notes += (
+        f"{port.workload} does not run, so it is judged by its security groups, with an unused address"
+        for port in (answer.source, answer.target)
+        if port and is_stand_in(port)
     )
     return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
 
@@ -502,7 +508,7 @@ def _judge_both_directions(
     else:
         check = ConnectionCheck(stored, unready)
         there = check.request(sender, attempt)
-        if (closed := _explain_internal(stored, sender, receiver)) and not there.path.hops:
+        if (closed := _explain_separate(stored, sender, receiver)) and not there.path.hops:
             there, is_final = replace(there, path=PacketPath(reason=closed), reason=closed), True
         notes += [there.hop.note] if there.hop.note else []
         notes += [there.leaving.note] if there.leaving is not None and there.leaving.note else []
@@ -526,10 +532,12 @@ def _judge_both_directions(
     )
 
 
-def _explain_internal(stored: Stored, sender: Port, receiver: Port | None) -> str:
-    """Why no router can join the networks of two ports; "" if one can."""
+def _explain_separate(stored: Stored, sender: Port, receiver: Port | None) -> str:
+    """Why a router is no remedy for two ports without a path; "" if it is one."""
     if receiver is None or receiver.network == sender.network:
         return ""
+    if by_compose := remedy.share_network(stored, sender, receiver):
+        return f"they share no network: {by_compose}"
     ends = (stored.networks.get(port.network) for port in (sender, receiver))
     internal = next((network for network in ends if network is not None and network.is_internal), None)
     return "" if internal is None else ": ".join(no_router_on(internal))

@@ -550,6 +550,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         return (alias or self.name) if is_replica else self.workload
 
     @property
+    def application(self) -> str | None:
+        """The name of its container's Compose project, if it has one."""
+        return (self.workload or "").rpartition("/")[0] or None
+
+    @property
     def shown_name(self) -> str:
         """The name by which users know its endpoint: its container's or device's, or else its own."""
         return self.container_name or self.of_device or self.name

@@ -31,6 +31,7 @@ class PortLookup:
     def __init__(self, store: Reader, project: str) -> None:
         self._store = store
         self._project = project
+        self._all: list[Port] | None = None
         self._index: ContainerIndex | None = None
 
     async def ports(self, ref: str) -> list[Port]:
@@ -75,9 +76,15 @@ class PortLookup:
         if not _may_name_container(ref):
             return []
         if self._index is None:
-            found = readable(Port, (await self._store.snapshot(keys.PORTS)).items)
-            self._index = ContainerIndex(each for each in found if each.project == self._project)
+            self._index = ContainerIndex(await self.all())
         return self._index.ports(ref)
+
+    async def all(self) -> list[Port]:
+        """Return all ports of the project."""
+        if self._all is None:
+            ports = readable(Port, (await self._store.snapshot(keys.PORTS)).items)
+            self._all = [port for port in ports if port.project == self._project]
+        return self._all
 
     async def one(self, ref: str) -> Port:
         """Return the port with that name, or else a container's only port. Raises as `ports`."""
