@@ -298,7 +298,7 @@ def defaults(lens: Lens, id: str) -> Iterator[Flow]:
     """The defaults of one policy, in both directions; what is denied has flows too, to be counted.
 
     One group that denies is enough. One group that is not stateful is enough, too, for packets to come from
-    EGRESS to their rules without a connection.
+    EGRESS to their rules without a connection. The agent gets samples of the drops at Compose's containers.
     """
     number = lens.policy_number(id) if lens.is_policy(id) else None
     ids = id.split(",")
@@ -314,7 +314,11 @@ def defaults(lens: Lens, id: str) -> Iterator[Flow]:
         action, decider = decision(groups, direction)
         to_agent = to_log(lens, ids, f"{decider}/{action}") if logs(lens, ids, action) else b""
         for side in _SIDES[direction]:
-            for way, verdict in verdicts(side, action, to_agent=to_agent, knows_first=knows_first):
+            is_reported = (
+                action is Action.DENY and side.is_onward and lens.members("ports of applications", id)
+            )
+            copies = to_agent + (punt(Punt.DROPPED, LOGGED_BYTES) if is_reported else b"")
+            for way, verdict in verdicts(side, action, to_agent=copies, knows_first=knows_first):
                 yield flow(side.table, DEFAULT_PRIORITY, match(**POLICY.is_(number), **way), verdict)
 
 

@@ -20,13 +20,17 @@ if TYPE_CHECKING:
 
 
 class ObjectOverview(NamedTuple):
-    """The state of a feature's object, for `plait status`; each of its `problems` enters the verdict."""
+    """The state of a feature's object, for `plait status`; each of its `problems` enters the verdict.
+
+    `notices` are shown beside the verdict, and leave it well.
+    """
 
     kind: str
     name: str
     project: str
     condition: str
     problems: tuple["Fault", ...]
+    notices: tuple[str, ...] = ()
 
 
 class Detour(NamedTuple):

@@ -197,6 +197,11 @@ class Overview(msgspec.Struct, frozen=True):
         return tuple(explained(problems))
 
     @property
+    def notices(self) -> list[str]:
+        """Lines about objects that work as they were declared, but perhaps not as they were meant."""
+        return [notice for feature_object in self.of_features for notice in feature_object.notices]
+
+    @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
         """The encrypted paths between hosts."""
         return pairs_of(host.state for host in self.hosts)

@@ -198,7 +198,7 @@ FEATURES = (
     ),
     Feature(
         "suggest",
-        (API,),
+        (RECORDS, PARTS, API, STATUS),
         (Command("suggest", "Write rules for the traffic that is seen.", _SECURITY, before="connect"),),
     ),
     Feature(

@@ -50,6 +50,7 @@ class Punt(IntEnum):
     ARRIVAL = 29
     ASK = 30
     HINT = 31
+    DROPPED = 32
     NAME = 40
     PROBE = 50
     DIRECT_GATEWAY = 60
@@ -74,6 +75,7 @@ _PACKETS_PER_S = {
     Punt.DHCPV6: 10_000,
     Punt.ROUTER_SOLICITATION: 1000,
     Punt.UPLINK: 300,
+    Punt.DROPPED: 20,
     Punt.NEIGHBOUR: 1000,
     Punt.FRAGMENT: 3000,
     Punt.TUNNEL_PROBE: 1000,

@@ -47,7 +47,7 @@ STEPS_MAX: Final = 4096
 RECIRCULATIONS_MAX: Final = 6
 
 _REFUSED: Final = bytes((Punt.REFUSED,))
-_LOGGED: Final = bytes((Punt.LOG,))
+_LOGGED: Final = bytes((Punt.LOG,)), bytes((Punt.DROPPED,))
 _SAME_TABLE: Final = 0xFF
 _IN_PORT_16: Final = IN_PORT & 0xFFFF
 _OF_CONNECTION: Final = ("ct_state", "ct_zone", "ct_mark", "ct_label")
@@ -294,7 +294,7 @@ class _Walk:
                     self._apply(inner, table, dict(fields))
                 case parsed.Controller(userdata=userdata) if userdata == _REFUSED:
                     self.ends.append(Dropped(table, reasons.of_punt(userdata), is_noted=True))
-                case parsed.Controller(userdata=userdata) if userdata[:1] == _LOGGED:
+                case parsed.Controller(userdata=userdata) if userdata[:1] in _LOGGED:
                     pass  # The agent gets a copy for its log, and the packet goes on or is dropped.
                 case parsed.Controller(pause=True):
                     raise _Paused(Punted(action.userdata, self._on_the_wire(fields)))

@@ -1,5 +1,6 @@
 """Rules that are suggested from the traffic of a Compose project pass that traffic, and nothing else."""
 
+import re
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -94,9 +95,9 @@ class Shop:
 
 
 @contextmanager
-def recorder(host: LabHost, traffic: Path, rules: Path) -> Iterator[subprocess.Popen]:
+def recorder(host: LabHost, traffic: Path, rules: Path, *options: str) -> Iterator[subprocess.Popen]:
     command = ["env", *(f"{key}={each}" for key, each in host.env.items()), plait_command(), "suggest"]
-    command = ["ip", "netns", "exec", host.namespace, *command, "--record", str(traffic)]
+    command = ["ip", "netns", "exec", host.namespace, *command, "--record", str(traffic), *options]
     with rules.open("w") as output, subprocess.Popen(command, stdout=output) as process:
         try:
             yield process
@@ -156,6 +157,82 @@ def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab: Lab, tmp_
         wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
     with ExitStack() as stack:
         up(stack, "--force-recreate").check_rules()
+
+
+def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_path: Path) -> None:
+    with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab, ExitStack() as stack:
+        stack.enter_context((dns := Internet()).serving(lab))
+        dns.records = {API: [f"{API}. A {FAR_V4}"]}
+        start_agent(lab)
+        h1, rules = lab.host("h1"), tmp_path / "rules.yaml"
+        one, two = start_engines([h1, lab.host("h2")], AS_INSTALLED).values()
+        for engine in (one, two):
+            create_network("web", engine)
+        plait(
+            h1,
+            "group",
+            "create",
+            "db",
+            "--isolated",
+            "--egress=deny",
+            "--restrict-dns",
+            "--container=shop/db",
+        )
+
+        def run(engine, project: str, service: str) -> Path:
+            labels = (
+                f"--label=com.docker.compose.project={project}",
+                f"--label=com.docker.compose.service={service}",
+            )
+            start(engine, "web", service, *labels, "--label=com.docker.compose.container-number=1")
+            return engine.namespaces()[service]
+
+        db, job, stranger = run(one, "shop", "db"), run(two, "shop", "migrate"), run(two, "blog", "app")
+        stack.enter_context(serving(db, "db", 5432, 22))
+        stack.enter_context(serving(lab.provider.far, "far", 443))
+        at = address(one, "db", "web")
+
+        def drops() -> list[str]:
+            return re.findall("dropped at .* UTC: (.*?):", plait(h1, "status", "--wait=30"))
+
+        def try_both() -> list[str]:
+            assert not any(ask(client, at, 5432, patience_s=MOMENT_S) for client in (stranger, job))
+            return drops()
+
+        wait_until(try_both, "the status has the drop", timeout_s=60)
+        two.docker("rm", "--force", "migrate")
+        assert drops() == ["shop/migrate -> shop/db tcp 5432"]
+        rules.write_text(
+            h1.run(
+                "env",
+                *(f"{key}={value}" for key, value in h1.env.items()),
+                plait_command(),
+                "suggest",
+                "--drops",
+            )
+        )
+        plait(h1, "apply", "-f", str(rules), "--wait")
+        assert drops() == []
+        soon(job := run(two, "shop", "migrate"), at, 5432)
+        assert not ask(job, at, 22, patience_s=MOMENT_S)
+        assert not ask(stranger, at, 5432, patience_s=MOMENT_S)
+
+        traffic = tmp_path / "shop.traffic"
+
+        def is_refusal_recorded() -> bool:
+            assert resolve(SimpleNamespace(namespace=db), API) == "NXDOMAIN"
+            connections = decoded(traffic.read_bytes(), "").connections if traffic.exists() else ()
+            return any(connection.edge.destination.name == API for connection in connections)
+
+        with recorder(h1, traffic, rules, "--drops", "--compose=shop") as process:
+            wait_until(is_refusal_recorded, "the refusal is recorded", timeout_s=60, every_s=0.5)
+            process.terminate()
+            assert process.wait(60) == 0
+        assert API not in plait(h1, "suggest", "--traffic", str(traffic))
+        plait(h1, "apply", "-f", str(rules), "--wait")
+        wait_until(lambda: resolve(SimpleNamespace(namespace=db), API) == FAR_V4, "db resolves the name")
+        soon(db, FAR_V4, 443)
+        wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
 
 
 def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) -> None:

@@ -43,6 +43,7 @@ PortNetworks = Callable[[str], Mapping[str, str]]
     "suggest",
     "plait suggest --for 1h --record shop.traffic > rules.yaml",
     "plait suggest --traffic monday.traffic --traffic sunday.traffic",
+    "plait suggest --drops > more-rules.yaml",
 )
 @click.option("--for", "duration_s", type=SECONDS, metavar="TIME", help="Watch for this time.")
 @click.option("--record", metavar="FILE", help="Keep the recording in this file, or continue it.")
@@ -50,6 +51,7 @@ PortNetworks = Callable[[str], Mapping[str, str]]
 @click.option(
     "--compose", metavar="PROJECT", multiple=True, help="Close only this Compose project (repeatable)."
 )
+@click.option("--drops", "has_drops", is_flag=True, help="Also offer rules for what no rule has allowed.")
 @click.option("--follow", "follows", is_flag=True, help="Print the parts of a recording instead of rules.")
 @click.option("--lookups", "has_lookups", is_flag=True, help="With --follow, print DNS lookups, too.")
 async def suggestions(
@@ -59,12 +61,15 @@ async def suggestions(
     record: str | None,
     traffic: Sequence["Recording"],
     compose: Sequence[str],
+    has_drops: bool,
     follows: bool,
     has_lookups: bool,
 ) -> Result[dict[str, Any]]:
     """Watch the project's connections, and print the least rules for 'plait apply'.
 
-    Without --for it watches until Ctrl-C, unless it has only --traffic. Dropped packets get no rules.
+    Without --for it watches until Ctrl-C, unless it has only --traffic or --drops. Dropped packets get
+    rules only with --drops: those of the last day within applications, and all that ports send while it
+    watches.
     """
     from plait.features.suggest.recording import has_ports, merged, with_present_ports
 
@@ -82,16 +87,21 @@ async def suggestions(
                 del fields[name]
             context.send(Result(fields, is_streamed=True))
 
-        await _watch(context, math.inf if duration_s is None else duration_s, send)
+        await _watch(context, math.inf if duration_s is None else duration_s, send, has_drops=has_drops)
         return Result({}, is_streamed=True)
-    if (duration_s or 0) > LONGEST_S or not (duration_s or traffic):
+    if (duration_s or 0) > LONGEST_S or not (duration_s or traffic or has_drops):
         raise click.UsageError(f"a request needs --traffic, --follow, or --for of up to {LONGEST_S:g}s")
     parts = list(traffic)
     if duration_s:
-        await _watch(context, duration_s, parts.append)
+        await _watch(context, duration_s, parts.append, has_drops=has_drops)
+    drops: list[Recording] = []
+    if has_drops:
+        await _watch(context, 0, drops.append, has_drops=True)
+    if not parts:
+        return _result(None, compose, *drops)
     if has_ports(whole := merged(parts)) and not duration_s and whole.project == context.project:
         whole = with_present_ports(whole, await _port_networks(context, whole.project))
-    return _result(whole, compose)
+    return _result(whole, compose, *drops)
 
 
 async def _port_networks(context: Context, project: str) -> dict[str, str]:
@@ -101,18 +111,30 @@ async def _port_networks(context: Context, project: str) -> dict[str, str]:
     return {each.name: names[each.network] for each in await intent.ports.list() if each.network in names}
 
 
-async def _watch(context: Context, lasts_s: float, send: Callable[["Recording"], None]) -> None:
-    from plait.features.suggest.recorder import record
+async def _watch(
+    context: Context, lasts_s: float, send: Callable[["Recording"], None], *, has_drops: bool
+) -> None:
+    """Send the parts of a recording. With drops and for no time, the only part has the recent drops."""
+    from plait.features.suggest.recorder import recent_drops, record
 
     context.refuse_missing_store()
     await context.refuse_unknown_project()
-    await record(context.intent, lasts_s, send)
+    if has_drops and not lasts_s:
+        send(await recent_drops(context.intent))
+    else:
+        await record(context.intent, lasts_s, send, has_drops=has_drops)
 
 
-def _result(recording: "Recording", compose: Sequence[str]) -> Result[dict[str, Any]]:
+def _result(
+    recording: "Recording | None", compose: Sequence[str], drops: "Recording | None" = None
+) -> Result[dict[str, Any]]:
     from plait.features.suggest.rules import Suggestion
 
-    suggestion = Suggestion(recording, compose)
+    if recording is None:
+        if drops is None:
+            raise UsageError("nothing was recorded", "give a longer --for, or --traffic")
+        recording = msgspec.structs.replace(drops, endpoints=[], connections=[])
+    suggestion = Suggestion(recording, compose, drops=drops)
     return Result({"x-notes": suggestion.notes(), **suggestion.document}, suggestion.lines())
 
 
@@ -125,7 +147,9 @@ class _Suggest(OperationCommand):
         return _suggest(
             session,
             values,
-            lambda lasts_s, send: session.run(lambda _: _watch(session, lasts_s, send)),
+            lambda lasts_s, send: session.run(
+                lambda _: _watch(session, lasts_s, send, has_drops=values["has_drops"])
+            ),
             lambda project: session.run(lambda _: _port_networks(session, project)),
         )
 
@@ -147,7 +171,13 @@ class _Suggest(OperationCommand):
 
             limit = [f"--for={lasts_s:.3f}"] if math.isfinite(lasts_s) else []
             with interrupts.deferred() as is_interrupted:
-                words = ["suggest", "--follow", "--output=json", *limit]
+                words = [
+                    "suggest",
+                    "--follow",
+                    "--output=json",
+                    *limit,
+                    *["--drops"] * ctx.params["has_drops"],
+                ]
                 try:
                     code = call([*words, "--lookups"], take)
                 except click.UsageError:
@@ -175,7 +205,7 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
         raise UsageError("rules are a file", "choose -o table, json or yaml")
     kept, lasts_s = _KeptRecording(values["record"], values["traffic"]), values["duration_s"]
     if lasts_s is None:
-        lasts_s = 0 if values["traffic"] and values["record"] is None else math.inf
+        lasts_s = 0 if (values["traffic"] or values["has_drops"]) and values["record"] is None else math.inf
     deadline, watched_until = time.time() + lasts_s, 0.0
     is_failing = False
 
@@ -202,16 +232,18 @@ def _suggest(session: Session, values: dict[str, Any], watch: Watch, port_networ
                 is_failing = True
                 time.sleep(RETRY_S)
                 lasts_s = deadline - time.time()
-    if kept.recording is None:
-        raise UsageError("nothing was recorded", "give a longer --for, or --traffic")
-    kept.recording.lost_s += max(0, time.time() - watched_until) if is_failing else 0
-    whole = kept.add()
-    if has_ports(whole) and not watched_until:
+    if (whole := kept.recording) is not None:
+        whole.lost_s += max(0, time.time() - watched_until) if is_failing else 0
+        whole = kept.add()
+    if whole is not None and has_ports(whole) and not watched_until:
         try:
             whole = with_present_ports(whole, port_networks(whole.project))
         except (StoreError, IntentError, click.ClickException) as error:
             session.remark(f"warning: the rules may name ports that were deleted since: {error}")
-    result = _result(whole, values["compose"])
+    drops: list[Recording] = []
+    if values["has_drops"]:
+        watch(0, drops.append)
+    result = _result(whole, values["compose"], *drops)
     session.send(result)
     for note in result.value["x-notes"]:
         session.remark(note)

@@ -18,9 +18,11 @@ from plait.features.https.paths import SiteBackend, read_backends
 from plait.features.https.proxy.addresses import address_of
 from plait.features.observe.inquiry import Inquiry, inquire
 from plait.features.suggest.edges import Edge, Kind, Node, is_host_name, members_of, node_of
-from plait.features.suggest.recording import EPHEMERAL, Connection, Endpoint, Recording
+from plait.features.suggest.recording import EPHEMERAL, UNSEEN, Connection, Endpoint, Recording
+from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent
 from plait.model import domains
+from plait.model.applications import Mode
 from plait.model.codec import decode
 from plait.model.docker import has_lasting_name
 from plait.model.entities import Port, Subnet
@@ -36,12 +38,15 @@ from plait.wire.internet import ECHO_REQUEST, ECHO_REQUEST_V6, TCP_SYN
 
 PART_S, WAIT_S, NAMING_S, REMEMBERED_S = 2.0, 2.0, 15.0, 60.0
 _UNNAMED = "connections of containers without a name yet"
+_HTTPS = 443
 
 
-async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], None]) -> None:
+async def record(
+    intent: Intent, lasts_s: float, send: Callable[[Recording], None], *, has_drops: bool = False
+) -> None:
     """Observe for a time, and send a part every few seconds. Raises IntentError, StoreError."""
     async with inquire(intent.store, intent.project, Filter(), has_lookups=True) as inquiry:
-        recorder, deadline = Recorder(intent, inquiry), time.monotonic() + lasts_s
+        recorder, deadline = Recorder(intent, inquiry, has_drops=has_drops), time.monotonic() + lasts_s
         following = asyncio.create_task(recorder.follow_ports())
         try:
             await recorder.read(following)
@@ -63,10 +68,40 @@ async def record(intent: Intent, lasts_s: float, send: Callable[[Recording], Non
             await asyncio.wait([following])
 
 
-class Recorder:
-    """Turns the reports of an inquiry into parts."""
+async def recent_drops(intent: Intent) -> Recording:
+    """Return the drops that hosts have reported within applications. Raises StoreError."""
+    drops, groups = await lasting_drops(intent.store, intent.project), await intent.groups.list()
+    # The other ports tell whether a group has further members.
+    ports = [port for port in await intent.ports.list() if has_lasting_name(port)]
+    ports += (port for _, *ends in drops for port in ends)
+    members = members_of(ports, {group.id: group.name for group in groups}, {})
+    networks = {node_of(port): port.network for port in ports}
+    now = time.time()
+    return Recording(
+        project=intent.project,
+        began=now,
+        ended=now,
+        groups={group.name: group.containers for group in groups},
+        endpoints=[Endpoint(member, networks[node], can_close=False) for node, member in members.items()],
+        connections=[
+            Connection(
+                Edge(node_of(sender), node_of(receiver), drop.protocol, (drop.number, drop.number)),
+                6 if ":" in drop.source.address else 4,
+                count=1,
+                last=drop.last,
+                is_dropped=True,
+            )
+            for drop, sender, receiver in drops
+        ],
+    )
 
-    def __init__(self, intent: Intent, inquiry: Inquiry) -> None:
+
+class Recorder:
+    """Turns the reports of an inquiry into parts. `has_drops`: also ports' attempts that no rule allows."""
+
+    def __init__(self, intent: Intent, inquiry: Inquiry, *, has_drops: bool) -> None:
+        self._has_drops = has_drops
+        self._services: list[str] = []
         self._intent = intent
         self._inquiry = inquiry
         self._ports: dict[str, Port] = {}
@@ -108,6 +143,12 @@ class Recorder:
             following.result()
         began = time.time()
         self._groups = await self._intent.groups.list()
+        self._services = [
+            application.workload(service.name)
+            for application in await self._intent.applications.list()
+            for service in application.services
+            if service.mode is not Mode.UNSEEN
+        ]
         self._sites = await read_backends(self._intent.store, self._intent.project)
         self._own = OwnAddresses.of(self._inquiry.living, await self._external_prefixes())
         networks = await self._intent.networks.list()
@@ -156,6 +197,8 @@ class Recorder:
             (node_of(each).name, name) for each in self._ports.values() for name in each.foreign_networks
         }
         totals.update(f"networks of {node} that Plait neither sees nor filters" for node, _ in mixed)
+        named = (name for group in self._groups for name in group.containers if "/" in name)
+        totals.update(UNSEEN + workload for workload in {*self._services, *named})
         part.missed, self._counted = dict(totals - self._counted), totals
         self._waiting += ((now, sample) for _, sample in inquiry.samples)
         inquiry.samples.clear()
@@ -179,7 +222,12 @@ class Recorder:
             is_named = all(each is None or has_lasting_name(each) for each in ports)
             # The receiver's verdict follows the sender's, unless the receiver is outside.
             is_final = (sample.cause.direction is Direction.INGRESS) == (ports[1] is not None)
-            if sample.verdict is Verdict.DROP or (not ports[1] and _packet(sample) in dropped):
+            if sample.verdict is Verdict.DROP:
+                # A deny rule drops on purpose, and a client outside must not choose its own rules.
+                if not (self._has_drops and ports[0] and _lacks_rule(sample)):
+                    continue
+                sample, is_final = _as_attempt(sample), True
+            elif not ports[1] and _packet(sample) in dropped:
                 continue
             if now - at < (wait_s if is_named else naming_s):
                 self._waiting.append((at, sample))
@@ -248,6 +296,21 @@ class Recorder:
         ]
 
 
+def _lacks_rule(sample: Sample) -> bool:
+    """A refused name that no rule can have would get a rule for its made-up address."""
+    if sample.cause.reason is Reason.NAME_REFUSED:
+        return is_host_name(sample.destination.domain or "")
+    return sample.cause.reason is Reason.DEFAULT
+
+
+def _as_attempt(sample: Sample) -> Sample:
+    """Return a refused lookup as the connection that most often follows one."""
+    if sample.cause.reason is not Reason.NAME_REFUSED:
+        return sample
+    address = domains.SOME_PUBLIC_ADDRESS[version_of(sample.source.address)]
+    return replace(sample, protocol="tcp", destination=End(address, _HTTPS, domain=sample.destination.domain))
+
+
 def _packet(sample: Sample) -> object:
     source, destination = sample.source, sample.destination
     return sample.protocol, source.address, source.number, destination.address, destination.number
@@ -276,7 +339,15 @@ def _connections(
         edges.append((Edge(targets[0], origin, protocol.value, (client, client)), server))
     for edge, number in edges:
         guessed_from = number if is_guessed else 0
-        yield Connection(edge, 6 if ":" in source.address else 4, 1, sample.time, outside, guessed_from)
+        yield Connection(
+            edge,
+            6 if ":" in source.address else 4,
+            1,
+            sample.time,
+            outside,
+            guessed_from,
+            is_dropped=sample.verdict is Verdict.DROP,
+        )
 
 
 def _outside(end: End, protocol: Protocol, own: OwnAddresses) -> Iterator[Node]:

@@ -22,6 +22,8 @@ MAX_CONNECTIONS, MAX_OF_NODE, MAX_ENDPOINTS = 20_000, 2_000, 10_000
 MAX_CLIENTS, MAX_EPHEMERAL, MAX_ADDRESSES = 32, 8, 8
 EPHEMERAL = (32768, 65535)
 _NO_ROOM = "endpoints beyond the limits of a recording"
+UNSEEN = "service without a container: "
+"""Before a workload in `Recording.missed`, because earlier versions refuse a recording with a new field."""
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e11)]
 Count = Annotated[int, msgspec.Meta(ge=0)]
 
@@ -30,6 +32,7 @@ class Connection(msgspec.Struct, frozen=True, omit_defaults=True):
     """The connections of an edge in one IP version. `addresses`: some of its outside end.
 
     `guessed_from`: the source port of a connection that was open already, so its direction is a guess.
+    `is_dropped`: none has passed, and `count` is that of the samples.
     """
 
     edge: Edge
@@ -38,6 +41,7 @@ class Connection(msgspec.Struct, frozen=True, omit_defaults=True):
     last: Seconds
     addresses: tuple[str, ...] = ()
     guessed_from: int = 0
+    is_dropped: bool = False
 
     def __post_init__(self) -> None:
         Protocol(self.edge.protocol)
@@ -144,6 +148,8 @@ def merged(recordings: Iterable[Recording]) -> Recording:
             whole.lookups.append((node, name))
         else:
             missed["lookups beyond the limits of a recording"] += 1
+    for node in known:
+        del missed[UNSEEN + node.name]
     whole.missed = dict(+missed)
     return whole
 
@@ -163,6 +169,27 @@ def _endpoints(parts: Sequence[Recording]) -> list[Endpoint]:
         if node.kind is Kind.PORT or number < excess:
             del found[node]
     return list(found.values())
+
+
+def without_drops(recording: Recording) -> Recording:
+    passed = [connection for connection in recording.connections if not connection.is_dropped]
+    return replace(recording, connections=passed)
+
+
+def with_drops(recording: Recording, drops: Recording) -> Recording:
+    """Return a recording with the hosts' recent `drops`. Ends that it has not observed can't be closed."""
+    if drops.project != recording.project:
+        raise Invalid(f"the recording is of the project {recording.project!r}", "name it with --project")
+    endpoints = {endpoint.member.node: endpoint for endpoint in drops.endpoints}
+    for endpoint in recording.endpoints:
+        present = endpoints.get(endpoint.member.node, endpoint)
+        endpoints[endpoint.member.node] = replace(endpoint, member=present.member)
+    return replace(
+        recording,
+        groups=recording.groups | drops.groups,
+        endpoints=list(endpoints.values()),
+        connections=_joined((*recording.connections, *drops.connections)),
+    )
 
 
 def has_ports(recording: Recording) -> bool:
@@ -192,6 +219,7 @@ def _joined(connections: Iterable[Connection]) -> list[Connection]:
                 last=max(known.last, each.last),
                 addresses=tuple(dict.fromkeys((*known.addresses, *each.addresses)))[:MAX_ADDRESSES],
                 guessed_from=known.guessed_from and each.guessed_from,
+                is_dropped=known.is_dropped and each.is_dropped,
             )
         found[each.edge, each.version] = each
     return list(found.values())
@@ -251,4 +279,8 @@ def coverage(recording: Recording) -> Iterator[str]:
     for host, seconds in sorted(recording.silent_s.items()):
         span = f"at least {duration_text(seconds)}" if seconds >= 1 else "a time"
         yield f"missed: host {host} did not report for {span}"
-    yield from (f"not recorded: {what}: {count}" for what, count in sorted(recording.missed.items()))
+    yield from (
+        f"not recorded: {what}: {count}"
+        for what, count in sorted(recording.missed.items())
+        if not what.startswith(UNSEEN)
+    )

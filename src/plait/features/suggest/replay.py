@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import product
 
 from plait.features.suggest.edges import Kind, Node
-from plait.features.suggest.recording import Connection, Recording, coverage, merged, time_text
+from plait.features.suggest.recording import Connection, Recording, coverage, merged, time_text, without_drops
 from plait.intent.errors import counted
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import CutConnection
@@ -18,7 +18,7 @@ def replay(
     recordings: Sequence[Recording], before: Entities, after: Entities
 ) -> tuple[list[CutConnection], list[Block]]:
     """Return the connections that groups deny `after` a change or that lose their path, and their text."""
-    recording = merged(recordings)
+    recording = without_drops(merged(recordings))
     old, new = _Replay(recording, before), _Replay(recording, after)
     cut: list[CutConnection] = []
     text: list[Block] = []

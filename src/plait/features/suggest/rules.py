@@ -10,7 +10,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, is_host_name, nodes_of
-from plait.features.suggest.recording import Connection, Recording, coverage, is_public_client, time_text
+from plait.features.suggest.recording import (
+    UNSEEN,
+    Connection,
+    Recording,
+    coverage,
+    is_public_client,
+    time_text,
+    with_drops,
+    without_drops,
+)
 from plait.intent.errors import counted, some
 from plait.model import domains
 from plait.model.checks import Invalid
@@ -24,14 +33,22 @@ class Suggestion:
     """`document`: the manifest. `lines`: the same with comments. Raises Invalid.
 
     `compose`: only these Compose projects are closed. Their peers get open groups, by which rules name them.
+    `drops`: the hosts' recent drops. With them, the recording's own drops get rules, too.
     """
 
-    def __init__(self, recording: Recording, compose: Collection[str] = ()) -> None:
-        self._chosen = _chosen(recording, compose)
+    def __init__(
+        self, recording: Recording, compose: Collection[str] = (), *, drops: Recording | None = None
+    ) -> None:
+        self._is_watched = bool(recording.watched_s or recording.endpoints) or drops is None
+        self._observed = {endpoint.member.node for endpoint in recording.endpoints}
+        recording = without_drops(recording) if drops is None else with_drops(recording, drops)
+        edges = (connection.edge for connection in recording.connections)
+        concerned = self._observed.union(*((edge.source, edge.destination) for edge in edges))
+        self._chosen = _chosen(recording, compose) & concerned
         self._recording = _around(recording, self._chosen)
         self._nodes = nodes_of([each.member for each in recording.endpoints], recording.groups)
         self._comments: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
-        self._notes: list[str] = []
+        self._notes = list(_unseen(recording, compose))
         self.document: dict[str, Any] = {"groups": {}}
         self._add_groups()
         self._add_rules()
@@ -62,7 +79,8 @@ class Suggestion:
                 group |= {"isolated": True, "ingress": "deny", "egress": "deny", "rules": []}
             elif node.kind is not Kind.GROUP:
                 group |= {"isolated": True, "ingress": "allow"}
-            if not each.can_close and own in self._chosen:
+            is_unchanged = node.kind is Kind.GROUP and own not in self._observed
+            if not each.can_close and own in self._chosen and not is_unchanged:
                 self._notes.append(
                     f"not closed: group {node.group}, because {own.name} was not observed, or can't have "
                     "stateful rules"
@@ -79,6 +97,8 @@ class Suggestion:
             if not (rules := list(allowing(edge))):
                 self._notes.append(f"no rule can name {_seen(edge, connections)}")
             for name, _, fields in rules:
+                if not name.startswith(_OF_PLAIT) and _is_dropped(connections):
+                    self.document["groups"][name].setdefault("rules", [])
                 if (listed := self.document["groups"][name].get("rules")) is None:
                     continue
                 if self._comments.get((name, fields["name"])):
@@ -117,6 +137,9 @@ class Suggestion:
 
     def notes(self) -> list[str]:
         """Return the time that was watched, and all that is missing from the rules."""
+        if not self._is_watched:
+            drops = counted(len(self._recording.connections), "connection")
+            return [f"dropped within applications in the last day: {drops}", *self._notes]
         return [*coverage(self._recording), *self._notes]
 
     def lines(self) -> Iterator[str]:
@@ -152,6 +175,12 @@ def _chosen(recording: Recording, compose: Collection[str]) -> set[Node]:
     return {each.node for each in members if not compose or projects.get(each.node) in compose}
 
 
+def _unseen(recording: Recording, compose: Collection[str]) -> Iterator[str]:
+    for workload in sorted(what.removeprefix(UNSEEN) for what in recording.missed if what.startswith(UNSEEN)):
+        if not compose or workload.partition("/")[0] in compose:
+            yield f"not seen: {workload} did not run, so these rules may block it: run it while you record"
+
+
 def _around(recording: Recording, chosen: set[Node]) -> Recording:
     """Return a recording with only these members, their connections and their peers."""
     connections = [
@@ -168,12 +197,17 @@ def _around(recording: Recording, chosen: set[Node]) -> Recording:
     )
 
 
+def _is_dropped(connections: Sequence[Connection]) -> bool:
+    return all(connection.is_dropped for connection in connections)
+
+
 def _seen(edge: Edge, connections: Sequence[Connection]) -> str:
     if not any(each.count for each in connections):
         return f"{edge.source.name} -> {edge.destination.name} tcp {edge.ports_text}: a site without visitors"
+    count = counted(sum(connection.count for connection in connections), "connection")
     text = (
         f"{edge.source.name} -> {edge.destination.name} {f'{edge.protocol} {edge.ports_text}'.strip()}: "
-        f"{counted(sum(each.count for each in connections), 'connection')}, "
+        f"{'DROPPED' if _is_dropped(connections) else count}, "
         f"last at {time_text(max(each.last for each in connections))}"
     )
     if edge.source == INTERNET:

@@ -117,6 +117,8 @@ def _of_port(port: Port) -> Iterator[Key]:
         yield Key("ports by name", port.name)
     for group in port.groups:
         yield Key("ports of group", group)
+    if port.groups and port.application:
+        yield Key("ports of applications", ",".join(port.groups))
     if port.qos is not None:
         yield Key("limited", "port")
     if port.stack is not None:

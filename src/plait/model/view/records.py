@@ -81,6 +81,7 @@ _CoreKey = Literal[
     "plugged in",
     "policy",
     "ports by name",
+    "ports of applications",
     "ports of group",
     "ports of namespace",
     "container",

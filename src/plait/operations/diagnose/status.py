@@ -90,7 +90,7 @@ class ChainStatus(TypedDict):
 class StatusAnswer(TypedDict):
     """The state of the cluster, with the numbers of floating IPs and published ports.
 
-    `problems` is the whole verdict: `well` is true when it is empty.
+    `problems` is the whole verdict: `well` is true when it is empty. `notices` are no part of it.
     """
 
     well: bool
@@ -101,6 +101,7 @@ class StatusAnswer(TypedDict):
     published: int
     pairs: list[PairRow]
     chains: list[ChainStatus]
+    notices: list[str]
 
 
 class ViewRow(TypedDict):
@@ -230,6 +231,7 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
         "published": seen.published,
         "pairs": [_pair_row(pair) for pair in seen.pairs],
         "chains": _chain_rows(seen),
+        "notices": seen.notices,
     }
 
 
@@ -258,6 +260,9 @@ def _findings(seen: Overview) -> Iterator[str]:
                 f"{host.unguarded_because}"
             )
     yield from _problems(seen)
+    yield from seen.notices[:PROBLEMS_SHOWN]
+    if more := len(seen.notices[PROBLEMS_SHOWN:]):
+        yield f"{counted(more, 'more notice')} ('plait status -o json' lists all)"
     yield from _lacking(seen)
     yield from _backups(seen)
     yield from _pairs(seen)

@@ -1,0 +1,124 @@
+"""Rules follow an application's versions: services that don't run, remedies by group, and recent drops."""
+
+import shlex
+import time
+
+import pytest
+from msgspec.structs import replace
+from plait.model.applications import Mode
+
+from plait.features.suggest.edges import Kind, Member, Node
+from plait.features.suggest.recorder import record
+from plait.features.suggest.recording import Endpoint, merged
+from plait.features.suggest.records import MAX_OF_SENDER, RECENT_S, REPORT, Drop, DropEnd, HostDrops, latest
+from plait.features.suggest.rules import Suggestion
+from plait.intent import Intent
+from plait.model.codec import encode
+from plait.store.api import Put
+
+from .test_containers import ask, on_store, shop, world
+
+__all__ = ["shop", "world"]
+
+
+@pytest.fixture
+def closed(shop):
+    for service in ("api", "sql"):
+        ask(shop, f"group create shop-{service} --isolated --egress deny --container shop/{service}")
+    on_store(shop, lambda store: Intent(store).applications.place("shop", "migrate", ["h1"], mode=Mode.JOB))
+    return shop
+
+
+@pytest.mark.parametrize(
+    ("sender", "receiver"),
+    [("api", "sql"), ("migrate", "sql"), ("sql", "migrate"), ("web", "api")],
+)
+def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, sender, receiver) -> None:
+    question = f"why shop/{sender} shop/{receiver}"
+    answer = ask(closed, f"{question}:5432")
+    assert any("shop/migrate does not run" in note for note in answer["notes"]) == ("migrate" in question)
+    commands = answer["way_out"].split("'")[1].split(" && ")
+    assert len(commands) == 2
+    for command in commands:
+        assert "--cidr" not in command
+        closed.ok(*shlex.split(command)[1:])
+    assert ask(closed, f"{question}:5432")["passes"]
+    assert not ask(closed, f"{question}:22")["passes"]
+
+
+def test_a_service_that_does_not_run_is_judged_towards_the_outside(closed) -> None:
+    assert ask(closed, "why shop/migrate pay.example.net:443")["passes"]
+    ask(closed, "group create jobs --isolated --egress deny --container shop/migrate --container shop/cron")
+    for service in ("migrate", "cron"):
+        assert "'jobs' denies" in ask(closed, f"why shop/{service} pay.example.net:443")["reason"]
+    assert "for all members of jobs" in ask(closed, "why shop/cron shop/sql:1")["way_out"]
+    assert "there is no container 'shop/typo'" in closed("why", "shop/typo", "shop/sql").err
+
+
+def test_services_without_a_common_network_are_not_told_to_open_an_internal_one(closed) -> None:
+    answer = ask(closed, "why shop/web shop/sql:5432")
+    assert (
+        answer["reason"] == "they share no network: add inner to 'networks:' of shop/web in its Compose file"
+    )
+    assert answer["way_out"] is None
+
+
+def drop_of(sender: str, number: int, last: float, network: str = "n") -> Drop:
+    source, destination = DropEnd(sender, network, "10.9.0.77"), DropEnd("shop/sql", network, "10.9.0.78")
+    return Drop(
+        project="default", source=source, destination=destination, protocol="tcp", number=number, last=last
+    )
+
+
+def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) -> None:
+    network, now = ask(closed, "network show inner")["id"], time.time()
+    ask(closed, "rule add shop-sql --protocol tcp --port 9 --cidr 10.9.0.0/24")
+    before = ask(closed, "status")
+    ages = (
+        ("shop/migrate", 5432, 0),
+        ("shop/api", 5432, 1),
+        ("shop/migrate", 9, 2),
+        ("shop/api", 22, RECENT_S),
+    )
+    drops = tuple(drop_of(sender, number, now - age_s, network) for sender, number, age_s in ages)
+    closed.put(Put(REPORT.key("h1"), encode(HostDrops(host="h1", drops=drops))))
+    status = ask(closed, "status")
+    assert status["problems"] == before["problems"]
+    assert [notice.split(": ")[1] for notice in status["notices"]] == [
+        "shop/migrate -> shop/sql tcp 5432",
+        "shop/api -> shop/sql tcp 5432",
+    ]
+    assert status["notices"][0] in closed("status").out
+    (file := tmp_path / "more.yaml").write_text(closed("suggest", "--drops", "--compose=shop").out)
+    assert "shop/web" not in file.read_text()
+    closed.ok("apply", "-f", str(file))
+    assert ask(closed, "status")["notices"] == []
+    for question in (
+        "migrate shop/sql:5432",
+        "api shop/sql:5432",
+        "migrate shop/sql:9",
+        "migrate a.example:1",
+    ):
+        assert ask(closed, f"why shop/{question}")["passes"]
+    for question in ("api shop/sql:22", "api a.example:1", "sql shop/migrate:1"):
+        assert not ask(closed, f"why shop/{question}")["passes"]
+    assert "groups: {}" in closed("suggest", "--drops").out
+
+
+def test_a_port_scan_displaces_no_drop_of_another_service() -> None:
+    job, scan = (
+        drop_of("shop/migrate", 5432, 0),
+        [drop_of("shop/web", number, number) for number in range(1, 99)],
+    )
+    assert latest([job, *scan], 100) == (*scan[::-1][:MAX_OF_SENDER], job)
+
+
+def test_suggest_names_a_service_until_it_has_seen_it(closed) -> None:
+    parts = []
+    on_store(closed, lambda store: record(Intent(store), 0, parts.append))
+    unseen = [
+        note for note in Suggestion(merged(parts)).notes() if "shop/" in note and "not closed" not in note
+    ]
+    assert [note.split()[:3] for note in unseen] == [["not", "seen:", "shop/migrate"]]
+    job = Endpoint(Member(node=Node(Kind.CONTAINER, "shop/migrate")), "inner")
+    assert unseen[0] not in Suggestion(merged([replace(parts[0], endpoints=[job]), *parts])).notes()
