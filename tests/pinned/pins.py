@@ -55,6 +55,7 @@ _RANDOM = re.compile(r"\b(?:[0-9a-f]{8}){1,2}\b|\b02(?::[0-9a-f]{2}){5}\b")
 
 
 def helps(world: World) -> Texts:
+    yield "plait --help-all", world.run("--help-all")
     for path in ("", *(path for path, _ in commands("", cli))):
         yield f"plait {path}", world.run(f"{path} --help")
 

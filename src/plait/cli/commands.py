@@ -82,7 +82,7 @@ class LazyGroup(Group):
     """A group whose commands are in other modules: name -> (module below `plait`, one line of help).
 
     A command without help is internal: it works, and is not listed. `headings` has the names of the commands
-    under each heading of the help.
+    under each heading of the whole help. `--help` shows only the `first` commands, and fits one screen.
     """
 
     def __init__(
@@ -90,9 +90,11 @@ class LazyGroup(Group):
         *args: Any,
         lazy: dict[str, tuple[str, str]],
         headings: Mapping[str, Sequence[str]],
+        first: Sequence[str],
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
+        self.first = first
         self.lazy = lazy
         self.headings = headings
 
@@ -109,6 +111,22 @@ class LazyGroup(Group):
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
         return _load(self.lazy[cmd_name][0], cmd_name)
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        self.format_usage(ctx, formatter)
+        formatter.write_text(self.get_short_help_str(formatter.width))
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_dl([(name, self.lazy[name][1]) for name in self.first])
+        formatter.write_paragraph()
+        formatter.write_text("Start with 'plait cluster init', or try 'plait lab demo' on one machine.")
+        formatter.write_text("'plait help COMMAND' has examples; 'plait --help-all' lists all commands.")
+
+    def whole_help(self, ctx: click.Context) -> str:
+        """Return the help with all options and commands."""
+        formatter = ctx.make_formatter()
+        super().format_help(ctx, formatter)
+        return formatter.getvalue()
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         helps = {name: help for name, (_, help) in self.lazy.items() if help}

@@ -76,7 +76,7 @@ _CORE_COMMANDS = {
     "controller": ("cli.cluster.controller", "Drive the switches of hosts without an agent."),
     "api": ("cli.cluster.api", "Serve the REST API and web UI; manage tokens."),
     "config": ("cli.cluster.config", "The settings of this host, and where each comes from."),
-    "docker": ("cli.cluster.docker", "Set up this host's Docker to use Plait."),
+    "docker": ("cli.cluster.docker", "Adopt Docker's networks, and move Compose services."),
     "podman": ("cli.cluster.cni", "Set up this host's podman to use Plait."),
     "resolver": ("features.dns.process", ""),
     "load-flows": ("cli.cluster.load_flows", ""),
@@ -98,6 +98,11 @@ _CORE_HEADINGS = {
     ),
     "Hosts and daemons": ("host", "store", "config", "api", "agent", "controller", "gossip", "bgp"),
 }
+_FOR_DOCKER = (
+    *("cluster", "host", "docker", "application", "network", "proxy", "http", "device"),
+    *("status", "doctor", "why", "observe", "suggest", "diff", "apply", "group", "rule"),
+)
+"""The commands of `plait --help`, in the order in which a user of Docker needs them."""
 _OF_FEATURES = {
     command: (f"features.{feature.name}.operations", command.help)
     for feature in FEATURES
@@ -120,10 +125,17 @@ HEADINGS = {
 }
 
 
+def _show_whole_help(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing and isinstance(ctx.command, LazyGroup):
+        click.echo(ctx.command.whole_help(ctx), nl=False)
+        ctx.exit()
+
+
 @click.group(
     cls=LazyGroup,
     lazy=COMMANDS,
     headings=HEADINGS,
+    first=_FOR_DOCKER,
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog=examples(
         "plait network create web --subnet 10.0.0.0/24",
@@ -134,6 +146,14 @@ HEADINGS = {
 )
 @shared_options
 @click.version_option(package_name="plait", message="plait %(version)s")
+@click.option(
+    "--help-all",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_show_whole_help,
+    help="List all commands and exit.",
+)
 def cli() -> None:
     """Connects containers and virtual machines across hosts.
 

@@ -261,7 +261,9 @@ def _read(file: str) -> dict[str, Any]:
 
 def shared_options(command: Decorated) -> Decorated:
     """`--store`, `--project`, `-o` and `-q`, which every command understands."""
-    store = _option("--store", "store_option", metavar="URL", help="URL of the store; see 'plait --help'.")
+    store = _option(
+        "--store", "store_option", metavar="URL", help="URL of the store; see 'plait --help-all'."
+    )
     project = _option(
         "-p", "--project", "project_option", metavar="PROJECT", help="Project to work in [default: default]."
     )

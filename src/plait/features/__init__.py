@@ -98,7 +98,7 @@ REMOVAL = HookPath("host:remove")
 class Command(NamedTuple):
     """A command of `plait`, which is the attribute `name` of the feature's `operations.py`.
 
-    `before`: the command that follows it in the reference. `heading`: its section of `plait --help`.
+    `before`: the command that follows it in the reference. `heading`: its section of `plait --help-all`.
     """
 
     name: str

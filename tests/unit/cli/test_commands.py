@@ -319,7 +319,7 @@ def test_the_shell_completes_names_out_of_the_store(
 
 
 def test_without_a_command_help_is_shown(plait) -> None:
-    assert "Networks and endpoints:" in plait("--help").out
+    assert plait().out == plait("--help").out != ""
     assert run(["network"]) == 0
 
 

@@ -53,7 +53,7 @@ def test_every_help_has_examples_that_parse(plait, monkeypatch, path) -> None:
     lines = examples_of(ALL[path])
     called = [parsed(words) for line in lines for words in calls(line)]
     assert any(each.startswith(path) for each in called), "give it epilog=examples(...)"
-    shown = plait.ok(*path.split(), "--help").out
+    shown = plait.ok(*path.split(), "--help" if path else "--help-all").out
     assert all(line in shown for line in lines)
 
 
@@ -139,9 +139,16 @@ def test_the_help_has_a_start_and_every_command_under_one_heading(plait) -> None
     assert sorted(name for names in HEADINGS.values() for name in names) == sorted(
         path for path in ALL if path and " " not in path
     )
-    shown = plait.ok("--help").out
+    shown = plait.ok("--help-all").out
     places = [shown.index(each) for each in ("Start here:", *(f"\n{heading}:\n" for heading in HEADINGS))]
     assert places == sorted(places)
+
+
+def test_the_first_help_fits_one_screen_and_names_the_whole_one(plait) -> None:
+    lines = plait.ok("--help").out.splitlines()
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= 80
+    assert "--help-all" in lines[-1]
 
 
 def test_help_and_version_are_also_commands(plait) -> None:

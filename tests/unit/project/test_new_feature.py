@@ -29,7 +29,7 @@ USE = """
 from plait.api.resources import RESOURCES
 from plait.cli.main import run
 
-for line in ("--help", "trace a b --icmp", "blackhole web 10.0.0.12", "trace a b --icmp -v", "audit"):
+for line in ("--help-all", "trace a b --icmp", "blackhole web 10.0.0.12", "trace a b --icmp -v", "audit"):
     print(f"exit code {run(line.split())}\\f")
 print(*(each.path for each in RESOURCES if each.command == "blackhole"), end="")
 """
