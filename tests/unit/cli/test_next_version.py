@@ -5,7 +5,6 @@ import time
 
 import pytest
 from msgspec.structs import replace
-from plait.model.applications import Mode
 
 from plait.features.suggest.edges import Kind, Member, Node
 from plait.features.suggest.recorder import record
@@ -13,6 +12,7 @@ from plait.features.suggest.recording import Endpoint, merged
 from plait.features.suggest.records import MAX_OF_SENDER, RECENT_S, REPORT, Drop, DropEnd, HostDrops, latest
 from plait.features.suggest.rules import Suggestion
 from plait.intent import Intent
+from plait.model.applications import Mode
 from plait.model.codec import encode
 from plait.store.api import Put
 
