@@ -105,7 +105,7 @@ def backends(lens: Lens, id: str) -> Iterator[Flow | Group]:
             for each in ports
         }
         for numbered, by_slot in by_port.items():
-            yield from _chosen(lens, service, numbered, by_slot, address)
+            yield from _chosen(lens, service, numbered, by_slot, address, taking)
         yield from _in_fragments(service, by_port, address, is_certain=is_certain)
         yield from _hairpins(here, ports, address)
 
@@ -222,15 +222,20 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
 
 
 def _chosen(
-    lens: Lens, service: Service, numbered: _NumberedPort, by_slot: list[Target | None], address: str
+    lens: Lens,
+    service: Service,
+    numbered: _NumberedPort,
+    by_slot: list[Target | None],
+    address: str,
+    taking: list[Backend],
 ) -> Iterator[Flow | Group]:
-    """A new connection's backend."""
+    """A new connection's backend. `taking` also has those that only replace a preferred one."""
     if not by_slot:
         return
     port, number, clients = numbered
     paths = {
         target.slot: _translated(target.address, target.port, port.number, clients.remember(target.slot))
-        for target in filter(None, by_slot)
+        for target in filter(None, (target_of(backend, address, port) for backend in taking))
     }
     paths, failover = with_failover(
         lens,
