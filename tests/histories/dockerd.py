@@ -85,7 +85,7 @@ class Dockerd:
     """`plugin(path, body)` answers calls. `on_running` gets a container before its first packet."""
 
     def __init__(self, chance, plugin, on_running, version, root=None):
-        self.root = root
+        self.root, self.endpoint_names = root, {}
         self.chance, self.plugin, self.on_running, self.version = chance, plugin, on_running, version
         self.containers, self.networks, self.pools = {}, {}, {}
         self.forgotten, self.programmed = set(), set()
@@ -248,7 +248,7 @@ class Dockerd:
         about["Options"], before, is_created = _options(container), _gateway(container.endpoints), False
         try:
             await self.call("CreateEndpoint", **about, Interface={"Address": address, "MacAddress": mac})
-            is_created = True
+            is_created, self.endpoint_names[about["EndpointID"]] = True, container.name
             endpoint["Gateway"] = (await self.call("Join", **about, SandboxKey=container.sandbox))["Gateway"]
             if _gateway(container.endpoints | {network: endpoint}) is endpoint:
                 await self._revoke(before)
@@ -323,6 +323,9 @@ class Dockerd:
 
     async def _answer(self, path):
         match path:
+            case ["networks", _]:
+                named = self.endpoint_names.items()
+                return {"Containers": {f"ep-{id}": {"EndpointID": id, "Name": name} for id, name in named}}
             case ["info"]:
                 return {"DockerRootDir": self.root or ""}
             case ["networks"]:

@@ -165,3 +165,15 @@ async def test_a_start_is_repeated_that_has_met_a_restart_of_the_agent(host, doc
     assert "agent was restarted" in web.error
     await host.check_settled()
     assert web.state == "running"
+
+
+@on_host
+async def test_containers_with_different_groups_that_start_together_are_never_closed(host, docker):
+    first = {}
+
+    def note_groups(container):
+        first[container.name] = host.agent.ports()[container.endpoints["back"]["MacAddress"]].groups
+
+    docker.on_running = note_groups
+    await asyncio.gather(run(docker, "plain"), run(docker, "jailed", {"plait.groups": "jail"}))
+    assert first == {"plain": (), "jailed": host.groups["jail"]}

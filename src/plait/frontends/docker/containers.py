@@ -305,9 +305,6 @@ class ContainerFollower:
         before = self._running.pop(id, None)
         if container is not None and container.state.running:
             self._running[id] = container
-            self._starting.note(container)
-        else:
-            self._starting.forget(id)
         await self._dns_servers.note(id, container)
         await self._note_guest(id, container)
         self._roster.put(id, None if container is None else await self._roster_entry(container))

@@ -99,7 +99,6 @@ class DockerEndpoints:
         self._attachments = attachments
         self._networks = networks
         self._starting = starting
-        starting.has_endpoint = lambda id: not self.may_have_leftovers and _short_id(id) in self._by_id
         self._own = site.own
         # While dockerd itself starts, every container is one that returns.
         self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (

@@ -280,7 +280,7 @@ class DockerPlugin(Part):
         is_gateway = await self._is_gateway(docker)
         starting = await self._starting.candidates(
             docker.id,
-            request.sandbox_key,
+            request.endpoint_id,
             self.networks.names,
             facts,
             by_networks=is_gateway is None or docker.has_docker_gateway,

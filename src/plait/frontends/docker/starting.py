@@ -1,19 +1,22 @@
 """The container that Docker is starting, or connecting, when it asks the plugin for an endpoint.
 
 The request names neither the container nor its labels. Docker's list of containers has the candidates.
-Docker holds that container's lock until the plugin answers, so a candidate whose inspection returns is
-another one. Several remain if Docker works on several at once.
+At `Join`, the network's inspection names the one that has the endpoint.
 
-Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go.
+An address is requested before there is an endpoint. But Docker holds the container's lock until the plugin
+answers, so a candidate whose inspection returns is another one. That is enough to prefer an address.
+
+Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go;
+network.go (`buildContainerAttachments`).
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 import msgspec
 
-from plait.frontends.docker.engine import Container, DockerEngine, ListedContainer
+from plait.frontends.docker.engine import DockerEngine, ListedContainer
 from plait.frontends.docker.service_labels import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
@@ -35,41 +38,31 @@ class StartingContainers:
 
     def __init__(self, engine: DockerEngine) -> None:
         self.has_started = False
-        self.has_endpoint: Callable[[str], bool] = lambda id: False
-        """Whether Docker has created an endpoint at this plugin, and has not deleted it."""
         self._engine = engine
         self._listing = SharedWork(self._list)
-        self._sandboxes: dict[str, tuple[frozenset[str], str]] = {}
-        """The endpoints and the network namespace of running containers, by id."""
-        self._inspections: dict[str, asyncio.Task[bool]] = {}
+        self._inspections: dict[str, asyncio.Task[None]] = {}
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
         self._overdue: set[str] = set()
         """The containers whose open inspection has outlasted a wait."""
 
     async def candidates(
-        self, network: str, sandbox: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
+        self, network: str, endpoint: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
     ) -> list[ListedContainer] | None:
-        """Return the containers one of which comes to a Docker network; None if Docker does not answer.
+        """Return the containers one of which has a joining endpoint; None if Docker does not answer.
 
-        `sandbox`: the container's network namespace. `names`: the ids of networks by Docker's names.
+        They are alike, unless Docker stops answering. `names`: the ids of networks by Docker's names.
         `by_networks`: the answer depends on the container's other networks.
         """
-        try:
+        found = None
+        with suppress(*_TROUBLE):
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
-                listed = await self._listing.after_now()
-        except _TROUBLE:
-            return None
-        candidates = [
-            container
-            for container in listed
-            if container.may_join(network, names) and not self._is_elsewhere(container, sandbox)
-        ]
-        return (
-            await self._locked_candidates(
-                candidates, partial(_traits, facts=facts, by_networks=by_networks), sandbox
-            )
-            or candidates
-        )
+                found = [
+                    listed for listed in await self._listing.after_now() if listed.may_join(network, names)
+                ]
+                if len({_traits(container, facts, by_networks=by_networks) for container in found}) > 1:
+                    title = (await self._engine.endpoint_names(network)).get(endpoint)
+                    return [container for container in found if container.title == title] or found
+        return found
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
@@ -78,96 +71,40 @@ class StartingContainers:
                 listed = await self._listing.after_now()
         except _TROUBLE:
             return None
-
-        def title(container: ListedContainer) -> str:
-            return container.title if container.title in titles else ""
-
-        # The last are inspected first: if all of these return, the others need no inspection.
-        candidates = sorted(
-            (container for container in listed if container.may_join(network, names)), key=title
-        )
+        remaining = {
+            container.id: container.title if container.title in titles else ""
+            for container in listed
+            if container.may_join(network, names)
+        }
         # Docker asks for a network's addresses in turn, so a wait for each would add up.
-        if waiting := {title(container) for container in candidates if container.id in self._overdue} - {""}:
-            return waiting
-        return set(map(title, await self._locked_candidates(candidates, title))) - {""}
-
-    async def _locked_candidates(
-        self,
-        candidates: Sequence[ListedContainer],
-        traits: Callable[[ListedContainer], object],
-        sandbox: str = "",
-    ) -> list[ListedContainer]:
-        """Return the candidates that Docker may have locked, as soon as these are all alike.
-
-        Calls that run together share their inspections. The answer to one from before this call may have
-        been under way when Docker took the lock. So it rules out only a container that still runs as it did.
-        """
-        remaining, waiting = (
-            {container.id: container for container in candidates},
-            [container.id for container in candidates],
-        )
-        earlier = set(self._inspections.values())
-        asked: dict[asyncio.Task[bool], str] = {}
-        outdated: list[str] = []
-
-        def are_alike(ids: Iterable[str]) -> bool:
-            return len({traits(remaining[id]) for id in ids}) <= 1
-
-        while not are_alike(remaining):
-            if not waiting and are_alike(asked.values()):
-                waiting, outdated = outdated, []
-            while waiting and len(asked) < _AT_ONCE:
-                if (id := waiting.pop()) not in self._inspections:
-                    self._inspections[id] = asyncio.create_task(self._inspect(id))
-                asked[self._inspections[id]] = id
-            if not asked:
+        if overdue := {remaining[id] for id in self._overdue & remaining.keys()} - {""}:
+            return overdue
+        while len(set(remaining.values())) > 1:
+            # Those with a title come first: if all of these return, the others need no inspection.
+            ids = sorted(remaining, key=lambda id: not remaining[id])[:_AT_ONCE]
+            for id in (id for id in ids if id not in self._inspections):
+                self._inspections[id] = asyncio.create_task(self._inspect(id))
+            asked = {self._inspections[id]: id for id in ids}
+            await asyncio.wait(asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED)
+            if not (answered := [id for task, id in asked.items() if task.done()]):
+                self._overdue.update(ids)
                 break
-            done, _ = await asyncio.wait(
-                asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED
-            )
-            if not done:
-                self._overdue.update(asked.values())
-                break
-            for task in done:
-                id = asked.pop(task)
-                endpoints, known_sandbox = self._sandboxes.get(id, ((), ""))
-                if task in earlier and (
-                    known_sandbox == sandbox or not any(map(self.has_endpoint, endpoints))
-                ):
-                    outdated.append(id)
-                elif task.result():
-                    del remaining[id]
-        return list(remaining.values())
+            for id in answered:
+                del remaining[id]
+        return set(remaining.values()) - {""}
 
     async def _list(self) -> list[ListedContainer]:
         """Docker may never answer, and later callers wait for this request."""
         async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
             return await self._engine.containers()
 
-    async def _inspect(self, id: str) -> bool:
-        """Return whether Docker has answered."""
+    async def _inspect(self, id: str) -> None:
         try:
-            self.note(await self._engine.container(id))
-        except _TROUBLE:
-            return False
+            with suppress(*_TROUBLE):
+                await self._engine.container(id)
         finally:
             del self._inspections[id]
             self._overdue.discard(id)
-        return True
-
-    def note(self, container: Container | None) -> None:
-        """Remember the network namespace of an inspected container, so that it needs no other inspection."""
-        if container is not None and container.joined:
-            endpoints = frozenset(joined.endpoint_id for joined in container.joined)
-            self._sandboxes[container.id] = endpoints, container.network_settings.sandbox_key
-
-    def forget(self, id: str) -> None:
-        """Drop a container that has ended."""
-        self._sandboxes.pop(id, None)
-
-    def _is_elsewhere(self, container: ListedContainer, sandbox: str) -> bool:
-        endpoints, known_sandbox = self._sandboxes.get(container.id, (None, ""))
-        return endpoints == container.endpoints and known_sandbox != sandbox
 
 
 def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: bool) -> object:
