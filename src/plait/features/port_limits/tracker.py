@@ -12,10 +12,12 @@ from pathlib import Path
 
 import structlog
 
+from plait.model.host_uplink import HAIRPIN_PORTS
+
 log = structlog.get_logger("plait.shares")
 
-BUSY, CALM = 0.25, 0.05
-"""Closed connections expire early from the first of these parts of the tracker on, and until the second."""
+BUSY_ENTRIES = len(HAIRPIN_PORTS) // 2
+"""Closed connections expire early from here on, because each also holds a port of its range for SNAT."""
 _USUAL_WAIT_S, _SHORT_WAIT_S = 120, 11
 """The second is no round number, so that it can be told from an operator's."""
 _TIME_WAIT = "tcp_timeout_time_wait"
@@ -43,10 +45,11 @@ class KernelTracker:
                 self._write("max", self._entries)
                 limit, buckets = self._entries, max(limit, self._entries // 2)
                 self._write("buckets", buckets)
+        busy = min(limit // 4 or BUSY_ENTRIES, BUSY_ENTRIES)
         with suppress(OSError):
-            if 0 < BUSY * limit <= total and self._read(_TIME_WAIT) == _USUAL_WAIT_S:
+            if total >= busy and self._read(_TIME_WAIT) == _USUAL_WAIT_S:
                 self._write(_TIME_WAIT, _SHORT_WAIT_S)
-            elif total < CALM * limit and self._read(_TIME_WAIT) == _SHORT_WAIT_S:
+            elif total < busy // 5 and self._read(_TIME_WAIT) == _SHORT_WAIT_S:
                 self._write(_TIME_WAIT, _USUAL_WAIT_S)
         return limit
 

@@ -40,6 +40,13 @@ def test_closed_connections_expire_early_in_a_busy_tracker(
     assert adjusted(tmp_path, total, 1000, 8192, before)[2] == after
 
 
+@pytest.mark.parametrize("size", [0, 1 << 20])
+def test_closed_connections_expire_early_before_they_hold_all_ports_for_snat(
+    tmp_path: Path, size: int
+) -> None:
+    assert [adjusted(tmp_path, total, size, 8192, 120)[2] for total in (8000, 9000)] == [120, 11]
+
+
 def test_closed_connections_count_only_against_a_project() -> None:
     busy, calm = TenantPort("busy", "blue"), TenantPort("calm", "green")
     census = Census({busy: (1, 2), calm: (3,)}, Counter({1: 450, 2: 450, 3: 5}), Counter({1: 400}), 905, 1000)
