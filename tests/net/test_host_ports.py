@@ -5,6 +5,7 @@ import socket
 import sys
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -95,6 +96,29 @@ def test_a_client_that_reads_nothing_delays_no_other_and_each_direction_ends_by_
         served.sendall(b"response")
         served.close()
         assert (read_all(client), len(read_all(slow))) == (b"response", sent)
+
+
+def test_a_new_udp_client_replaces_a_silent_one(folder: Path) -> None:
+    udp = partial(socket.socket, type=socket.SOCK_DGRAM)
+    with udp() as server, udp() as steady:
+        with udp() as free:
+            for each in (server, free):
+                each.bind(("127.0.0.1", 0))
+            port = at(free.getsockname()[1], protocol=Protocol.UDP)
+        relayed = port.relayed._replace(target_number=server.getsockname()[1])
+        agent(folder).hold([replace(port, relayed=relayed)], 1)
+        server.settimeout(20)
+
+        def source_of(client: socket.socket) -> object:
+            client.sendto(b"query", port.listener[1:])
+            return server.recvfrom(64)[1]
+
+        first = source_of(steady)
+        for number in range(relay.MOST_SENDERS + 100):
+            with udp() as client:
+                client.bind((f"127.1.{number // 250}.{1 + number % 250}", 0))
+                source_of(client)
+            assert number % 50 or source_of(steady) == first
 
 
 def read_all(connection: socket.socket) -> bytes:

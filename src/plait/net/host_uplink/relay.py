@@ -28,8 +28,12 @@ from plait.net import reexec
 from plait.net.poller import Poller
 from plait.net.sockets import bound
 
-MOST_CLIENTS = 2048
-"""Limit of TCP connections and UDP clients that one port relays at a time."""
+MOST_SENDERS = 2048
+"""The UDP clients that one port remembers. A further one replaces the one that was silent for longest."""
+MOST_CONNECTIONS = 16_384
+"""The TCP connections of one port. They leave half of the unit's descriptors to the other ports."""
+_IP_BIND_ADDRESS_NO_PORT = 24
+"""The source port is chosen with the destination, so that endpoints don't share one range. Source: ip(7)."""
 LONGEST_LINE_BYTES = 1 << 26
 _IDLE_S = 90.0
 """A UDP client is forgotten after this time without an answer, as by Docker's proxy."""
@@ -109,12 +113,13 @@ class _Held:
         """Return a new socket towards the endpoint; None if the client is not served."""
         is_local = ip_address(client.partition("%")[0]).is_loopback
         source = self.port.from_host if is_local else self.port.from_others
-        if not source or len(self.connections) + len(self.senders) >= MOST_CLIENTS:
+        if not source or len(self.connections) >= MOST_CONNECTIONS:
             return None
         made = None
         try:
             made = socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, self.listener.type)
             made.setblocking(False)
+            made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
             made.bind((source, 0))
             with suppress(BlockingIOError):  # TCP's handshake has begun.
                 made.connect(self.port[3:5])
@@ -142,7 +147,10 @@ class _Held:
             data, arrival, _, peer = self.listener.recvmsg(_CHUNK_BYTES, 128)
             if peer not in self.senders and (upstream := self._upstream(peer[0])) is not None:
                 self.senders[peer] = _UdpClient(self, peer, arrival, upstream)
+                if len(self.senders) > MOST_SENDERS:
+                    next(iter(self.senders.values())).close()
             if peer in self.senders:
+                self.senders[peer] = self.senders.pop(peer)
                 self.senders[peer].upstream.sendto(data, self.port[3:5])
 
 
