@@ -94,7 +94,7 @@ a_busy_host_founds_a_cluster() {
     pings_begin h1 'docker exec before ping -i 0.1 198.51.100.10'
     while_apt_is_locked h1 "$(line_of_the_manual init)" /var/lib/apt/lists/lock /var/lib/dpkg/lock-frontend |
         tee "$place/output"
-    grep 'to do: restart Docker' "$place/output"
+    ! grep 'restart Docker' "$place/output" || fail "Docker needs no restart"
     say "the line is safe to run again"
     on h1 <<<"$(line_of_the_manual init); test -s /usr/share/doc/plait/docs/how-to/cluster.md"
     pings_end h1

@@ -23,6 +23,7 @@ GATE = {
     # Docker 28 calls the plugin for each gateway, and has more settings of endpoints.
     "docker": (
         "docker",
+        "container_names",
         "host_uplink/test_endpoint_settings.py::"
         "test_a_port_answers_by_both_ip_versions_while_each_has_a_gateway_of_its_own",
         "host_uplink/test_endpoint_settings.py::"

@@ -9,10 +9,11 @@ import os
 import re
 import sys
 from collections.abc import Mapping, MutableMapping
+from datetime import UTC, datetime
+from functools import partialmethod
 from typing import Any, TextIO
 
 import msgspec
-import structlog
 
 Event = MutableMapping[str, Any]
 
@@ -35,6 +36,8 @@ def configure(
     Under systemd's journal, which adds the time itself, lines begin with their priority instead
     (sd-daemon(3)). Events of libraries that use `logging` are written from WARNING on, in the same form.
     """
+    import structlog  # A process with a `PlainLogger` saves its memory.
+
     stream = stream or sys.stderr
     in_journal = _is_journal(stream, environment.get("JOURNAL_STREAM", ""))
     stamp = structlog.processors.TimeStamper(fmt="iso", utc=True)
@@ -60,6 +63,30 @@ def configure(
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(max(number, logging.WARNING))
+
+
+class PlainLogger:
+    """Writes the same lines to standard error without structlog, for a small process that always runs."""
+
+    def __init__(self) -> None:
+        self.configure(level="info", format="text")
+
+    def configure(self, *, level: str, format: str) -> None:
+        in_journal = _is_journal(sys.stderr, os.environ.get("JOURNAL_STREAM", ""))
+        self._render = json_line if format == "json" else _journal_line if in_journal else text_line
+        self._priority = _SYSLOG_PRIORITY[level.lower()]
+
+    def _write(self, level: str, text: str, **fields: object) -> None:
+        if _SYSLOG_PRIORITY[level] > self._priority:
+            return
+        event: Event = {"event": text, "level": level, **fields}
+        if self._render is not _journal_line:
+            event["timestamp"] = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        _Lines(sys.stderr).msg(self._render(self, level, without_secrets(self, level, event)))
+
+    info = partialmethod(_write, "info")
+    warning = partialmethod(_write, "warning")
+    error = partialmethod(_write, "error")
 
 
 def text_line(logger: object, method: str, event: Event) -> str:

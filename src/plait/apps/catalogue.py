@@ -120,7 +120,6 @@ APPS: tuple[App, ...] = (
     App(37, "host services", "switch", host_services.switch),
     App(38, "host's addresses", "network", host_services.network),
     App(39, "to host services", "station", host_services.endpoint, is_local=True),
-    App(43, "DNS answers", "station", host_services.dns_answers, is_local=True),
     App(65, "answers to checks", "backends of port", host_services.checks),
     App(165, "checks outside", "backends of port", address_checks.checks),
     App(70, "metadata", "station", load("metadata.flows:endpoint"), is_local=True),

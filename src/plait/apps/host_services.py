@@ -8,15 +8,6 @@
 Nothing is remembered: each packet has all that is needed, so restarts lose nothing. The services answer from
 the address that was asked, and check from one that the endpoint knows (model/host_address.py); security
 groups judge only the checks of backends by address.
-
-Answers of an endpoint's own DNS server pass the host's resolver, which supplies Plait's names.
-
-    RESTORE       UDP from port 53, to an endpoint that has a DNS server of its own --> DNS_ANSWER
-    DNS_ANSWER    it is turned around, and goes to the resolver's second port as if the endpoint had sent it
-    HOST          the resolver's reply from that port --> from port 53 again --> out to the endpoint
-
-Queries are not redirected: the server keeps seeing its clients' addresses, and security groups judge both
-directions as usual. An answer that is too large for the resolver's link goes straight to the endpoint.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,14 +16,12 @@ from typing import Any
 from plait.apps import address_backends
 from plait.apps.resolve import HOST_PRIORITY, answering
 from plait.apps.tracking import filter_of, way_into
-from plait.flows.actions import answer_with, check_mtu, set_address
+from plait.flows.actions import answer_with, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import (
     CHECK_PORTS,
-    DNS_ANSWERS_PORT,
     LINK_LOCAL,
     OUTSIDERS_ALIAS,
-    SERVICES_MTU_BYTES,
     alias_v4,
     alias_v6,
 )
@@ -48,22 +37,20 @@ from plait.flows.punt import (
     packets_per_s,
     punt,
 )
-from plait.flows.registers import NETWORK, OUT_PORT, OVERSIZE
-from plait.model.entities import Network, OtherNames
+from plait.flows.registers import NETWORK, OUT_PORT
+from plait.model.entities import Network
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
 from plait.model.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
 from plait.model.policy import Protocol
 from plait.model.services import Backend, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import HostServices, ResolvedEndpoint
-from plait.wire import dns
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, UNREACHABLE, UNREACHABLE_V6
-from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, move, output, set_field
+from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, output, set_field
 from plait.wire.openflow.oxm import match
 
 _BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
 _BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
-_FROM_SERVER = {"ip_proto": PROTO_UDP, "udp_src": dns.PORT}
 _QUERY_BYTES = 2048
 _PACKETS_OF_CHECK = 200
 """Twice what a backend can send in both families before a check closes: a TCP window of 64 KB in each."""
@@ -71,12 +58,6 @@ _TO_SERVICES_PRIORITY = 80
 """In RESOLVE: above pings of the gateway, whose address it may be; below ARP and ND."""
 _PING_PRIORITY = 65
 """In RESOLVE: below pings that the address's own holder answers."""
-_DNS_ANSWER_PRIORITY = 90
-"""In RESTORE: below the flows for fragments and for a service's backends."""
-_MEASURED = instructions(
-    apply(check_mtu(SERVICES_MTU_BYTES)),
-    goto(Table.DNS_ANSWER),
-)
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
@@ -292,29 +273,3 @@ def _answers(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:
         else {"ip_proto": PROTO_ICMP, "icmpv4_type": UNREACHABLE}
     )
     return {"ip_proto": PROTO_UDP, "udp_dst": CHECK_PORTS}, refused
-
-
-def dns_answers(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of an endpoint of this host whose DNS server is its own, or not known yet."""
-    endpoint = lens.endpoint(id)
-    port = None if endpoint is None or endpoint.ofport is None else lens.port(id)
-    if endpoint is None or endpoint.ofport is None or port is None or port.other_names is OtherNames.FORWARD:
-        return
-    services = lens.host_services()
-    if services is None or not services.ofport or not services.has_names:
-        return
-    for address, alias in aliases(endpoint):
-        to_port = {**OUT_PORT.is_(endpoint.ofport), **prefix_match(address, "dst"), **_FROM_SERVER}
-        yield flow(Table.RESTORE, _DNS_ANSWER_PRIORITY, match(**to_port, ip_frag=(0, 1)), _MEASURED)
-        family, bits = ("ipv6", 128) if ":" in address else ("ipv4", 32)
-        turned = apply(
-            move(f"{family}_src", f"{family}_dst", bits),
-            move("udp_dst", "udp_src", 16),
-            set_field("udp_dst", DNS_ANSWERS_PORT),
-            to_services(services, alias),
-        )
-        to_resolver = instructions(meter(meter_of_names(lens, id)), turned, goto(Table.DELIVER))
-        yield flow(Table.DNS_ANSWER, 100, match(**to_port, **OVERSIZE.is_(0)), to_resolver)
-        reply = match(**prefix_match(alias, "dst"), ip_proto=PROTO_UDP, udp_src=DNS_ANSWERS_PORT)
-        restored = apply(set_field("udp_src", dns.PORT), to_endpoint(endpoint, endpoint.ofport, address))
-        yield flow(Table.HOST, 110, reply, instructions(restored, goto(Table.DELIVER)))

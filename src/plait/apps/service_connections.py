@@ -42,9 +42,8 @@ from itertools import product
 
 from plait.apps.address_backends import network_for
 from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import SWAP_MACS, check_mtu, to_agent
+from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import packed, prefix_match
-from plait.flows.alias import SERVICES_MTU_BYTES
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import (
@@ -64,7 +63,6 @@ from plait.flows.registers import NETWORK, OUT_PORT, SERVICE
 from plait.model.policy import Protocol
 from plait.model.services import Service
 from plait.model.view.lens import Lens
-from plait.wire import dns
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
 from plait.wire.openflow.actions import (
     apply,
@@ -106,8 +104,6 @@ TURNED: tuple[bytes, ...] = (
 
 _RESTORE = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER)
 RESTORED = apply(_RESTORE)
-_RESTORE_DNS = check_mtu(SERVICES_MTU_BYTES) + ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DNS_ANSWER)
-"""The backend may be its client's own DNS server (`host_services.py`)."""
 BALANCED = 1 << 16
 """In the mark of a connection to a published service: it has a backend."""
 _ACCEPTED = 1 << 18
@@ -154,7 +150,6 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
     """All of one endpoint, or of one backend by address, whichever services it is a backend of."""
     ports_of: dict[str, set[tuple[Protocol, int]]] = {}
     backends, vnis = lens.backends_at(id), set[int]()
-    of_dns = {dns.PORT}
     for backend in backends:
         service = lens.service(backend.service)
         if service is None:
@@ -164,7 +159,6 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
         # A container keeps its open connections when a newer one has moved the service to other targets.
         declared = () if backend.declared is None else backend.declared.ports
         served = {(each.protocol, each.target) for each in (*backend.served(service), *declared)}
-        of_dns.update(each.target for each in backend.served(service) if each.number == dns.PORT)
         for address in (each for each in backend.ips if (":" in each) in versions):
             ports_of.setdefault(address, set()).update(served)
     # See `address_backends.py`. These flows are above those of another tenant's endpoint with the address.
@@ -176,8 +170,9 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
         source = prefix_match(address, "src")
         for protocol, target in ports:
             answer = match(**source, **at_port(protocol, "src", target))
-            way = apply(forget, _RESTORE_DNS) if protocol is Protocol.UDP and target in of_dns else restored
-            yield flow(Table.RESTORE, 100 + above, answer, handshake if protocol is Protocol.TCP else way)
+            yield flow(
+                Table.RESTORE, 100 + above, answer, handshake if protocol is Protocol.TCP else restored
+            )
         yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
         if is_address:
             yield flow(

@@ -77,7 +77,6 @@ def _misses() -> Iterator[Flow]:
         Table.INGRESS_ADMIT: goto(Table.RESTORE),
         Table.RESTORE: goto(Table.DELIVER),
         Table.REFUSAL: goto(Table.DELIVER),
-        Table.DNS_ANSWER: goto(Table.DELIVER),
         Table.DIRECT_SENDER: goto(Table.TRANSPORT),
         Table.DIRECT: goto(Table.TRANSPORT),
         Table.UPLINK: to_agent(Punt.UPLINK),

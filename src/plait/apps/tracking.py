@@ -53,7 +53,6 @@ _JUDGED = (
 )
 
 _AFTER_TRACKERS = (
-    Table.DNS_ANSWER,
     *(Table.EGRESS_RULES, Table.GATEWAY, Table.BACKEND, Table.HAIRPIN, Table.INGRESS_RULES, Table.RESTORE),
     *(Table.UNTRACKED, Table.DELIVER, Table.LEAVE, Table.EXIT_NEW, Table.ENTER_BACKEND, Table.ENTER_FIT),
     *(Table.L2, Table.TRANSPORT, Table.LOCAL, Table.REFUSAL),

@@ -1,5 +1,7 @@
 """This host's Docker: Plait's resolver in its configuration, and the restart after which Docker uses it.
 
+Only hosts on which Plait can't answer first need this: those without an agent, or with an old kernel.
+
 Rule 1: dockerd reads `dns` only when it starts, and a restart stops its containers. So Docker is restarted
 only while no container runs and it is in no swarm; otherwise the restart is left to the operator.
 Rule 2: a record beside the configuration has its former text, so that `undo` restores the file exactly.
@@ -21,7 +23,7 @@ from plait.input_file import as_utf8, decoded, encoded_like
 from plait.intent.errors import counted
 from plait.model import formats
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
-from plait.net import dockerd, host_dns
+from plait.net import dns_redirect, dockerd, host_dns
 from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, with_resolver
 
 FILE = DAEMON_JSON
@@ -128,6 +130,11 @@ def is_installed() -> bool:
     return _SOCKET.exists() or not services.missing({"docker.io": "dockerd"})
 
 
+def needs_setup() -> bool:
+    """Whether an agent on this host can't answer containers' queries before Docker does."""
+    return not dns_redirect.is_supported() or ((daemon := dockerd.running()) is not None and daemon.is_snap)
+
+
 def set_up(file: Path = FILE) -> str | None:
     """Make Plait's resolver the containers' first DNS server; return the operator's task, or None.
 
@@ -171,7 +178,7 @@ def keeps_resolver() -> bool:
 
 
 def setup_steps(say: Say) -> list[Step]:
-    """Return the step of `init` and `join` if Docker is installed. A failure is reported but not fatal."""
+    """Return the step of `init` and `join` if Docker needs it. A failure is reported but not fatal."""
 
     async def work() -> None:
         try:
@@ -186,7 +193,7 @@ def setup_steps(say: Say) -> list[Step]:
         lambda: False,
         work,
     )
-    return [step] if is_installed() else []
+    return [step] if is_installed() and needs_setup() else []
 
 
 def undo_steps(say: Say) -> list[Step]:

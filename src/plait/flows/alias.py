@@ -27,8 +27,6 @@ SERVICES_MAC = "02:70:6c:61:69:74"
 """The services' MAC on every host, so that an endpoint that moves finds them at the MAC that it knows."""
 SERVICES_MTU_BYTES = 1280
 """The MTU of the services' link, which every endpoint supports (RFC 8200, 5)."""
-DNS_ANSWERS_PORT = 54
-"""The resolver's UDP port for the answers of endpoints' own DNS servers (`apps/host_services.py`)."""
 FIRST_CHECK_PORT, LAST_CHECK_PORT = 61440, 64999
 """The ports from which the host checks the health of endpoints; Linux warns unless their parity differs."""
 CHECK_PORTS = (0xF000, 0xF000)

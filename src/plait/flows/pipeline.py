@@ -49,8 +49,7 @@ SERVICE puts a backend's address in place of a service's, RESTORE the service's 
 both on the client's host, in the zone that the client's port has for translated connections. A client that is
 its own backend gets its packets back from HAIRPIN, and what it answers from BACKEND. EXIT and ENTER
 do the same with addresses of external networks, on the host of the endpoint. A backend's TCP passes HANDSHAKE
-between RESTORE and DELIVER, and its resets REFUSAL (`apps/service_connections.py`). Answers of an endpoint's
-own DNS server pass DNS_ANSWER there (`apps/host_services.py`).
+between RESTORE and DELIVER, and its resets REFUSAL (`apps/service_connections.py`).
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.
@@ -133,7 +132,6 @@ class Table(IntEnum):
     ENCAPSULATE = 56
     HANDSHAKE = 57
     REFUSAL = 58
-    DNS_ANSWER = 59
     DELIVER = 60
     PLUGIN_INGRESS = 61
     OBSERVE = 70
@@ -551,7 +549,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.RESTORE,
         "is it from a backend? Then the receiver may have asked the service",
         f"ct_state reg1 reg2 ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.HANDSHAKE, Table.DNS_ANSWER, Table.DELIVER),
+        (Table.HANDSHAKE, Table.DELIVER),
         "on to DELIVER",
     ),
     _declare(
@@ -593,13 +591,6 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.REFUSAL,
         "is the reset a backend's refusal of a new connection? Then the agent gets it",
         "ct_state ct_mark",
-        (Table.DELIVER,),
-        "on to DELIVER",
-    ),
-    _declare(
-        Table.DNS_ANSWER,
-        "does the answer of an endpoint's own DNS server fit to the host's resolver? Then it goes there",
-        f"ct_state reg1 reg2 udp_src {_ADDRESSES} {_IP_FIELDS}",
         (Table.DELIVER,),
         "on to DELIVER",
     ),

@@ -292,6 +292,12 @@ GATEWAY_SILENT = FaultKind(
 NO_DEFAULT_ROUTE = FaultKind(
     "container-no-route", "container {container!r} has no default route", "restart it", subject="{container}"
 )
+DNS_CROWDED = FaultKind(
+    "dns-crowded",
+    "so many DNS queries wait for upstream servers or for rules with domains that further ones may fail",
+    "name faster servers in dns_upstreams, or give the busiest container a DNS cache",
+    is_warning=True,
+)
 DNS_NOT_REDIRECTED = FaultKind(
     "container-dns-not-redirected",
     "Docker answers the DNS queries of container {container!r} before Plait, because they can't be "

@@ -10,14 +10,17 @@ would do that, too, but current kernels refuse it in user namespaces.
 The kernel removes the first table with the netlink socket that owns it (Linux 5.13); the guard stays. nft(8)
 could not leave that socket behind.
 
-Call all functions inside the namespace. They raise OSError. Source: include/uapi/linux/netfilter/nf_tables.h.
+Call `redirect` and `set_guard` inside the namespace. They raise OSError.
+Source: include/uapi/linux/netfilter/nf_tables.h.
 """
 
 import fcntl
+import os
+import re
 import socket
 import struct
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from plait.net.netlink_messages import ACKNOWLEDGE, CREATE, Request, ask, attribute, commit
@@ -70,6 +73,11 @@ class Redirect(NamedTuple):
             opened.close()
 
 
+def is_supported() -> bool:
+    """Whether this kernel's version has tables with an owner."""
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (5, 13)
+
+
 def redirect() -> Redirect:
     """Redirect the queries to new sockets, until these are closed."""
     with ExitStack() as stack:
@@ -80,7 +88,8 @@ def redirect() -> Redirect:
         for opened, address in ((made.udp, DOCKER[0]), (made.tcp, DOCKER[0]), (made.relay, _RELAY)):
             opened.bind((address, 0))
         for opened in (made.udp, made.relay):
-            opened.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
+            with suppress(PermissionError):  # The host is a container itself.
+                opened.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
         made.tcp.listen(_BACKLOG)
         _commit(owner, _redirect_table(made.ports))
         stack.pop_all()

@@ -57,6 +57,8 @@ class Type(IntEnum):
     AAAA = 28
     SRV = 33
     OPT = 41
+    SVCB = 64
+    HTTPS = 65
     IXFR = 251
     AXFR = 252
     ANY = 255
@@ -122,21 +124,6 @@ def decode_query(data: bytes) -> Query:
     if at != len(data):
         raise MalformedMessage("message", at, f"{len(data) - at} bytes more than it counts")
     return query
-
-
-def query_of(answer: bytes) -> bytes | None:
-    """Return a query with the id and the question of a response; None unless a stub resolver asked it.
-
-    A stub resolver sets RD, which the response repeats (RFC 1035, 4.1.1). Raises MalformedMessage.
-    """
-    if len(answer) < HEADER_BYTES:
-        raise MalformedMessage("header", 0, f"{len(answer)} bytes, expected {HEADER_BYTES}")
-    id, flags, questions, *_ = _HEADER.unpack_from(answer)
-    if flags & (QR | OPCODE | RD) != QR | RD or questions != 1:
-        return None
-    _, at = decode_labels(answer, HEADER_BYTES)
-    query = _HEADER.pack(id, RD, 1, 0, 0, 0) + answer[HEADER_BYTES : at + 4]
-    return query if decode_query(query).class_ == IN else None
 
 
 def _with_record(query: Query, data: bytes, at: int) -> tuple[Query, int]:

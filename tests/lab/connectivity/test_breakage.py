@@ -99,7 +99,7 @@ def test_a_dead_resolver_is_found(lab: Lab) -> None:
     with without_resolver(lab.host("h2")):
         answer = conducted(lab)
     assert checks(answer, "failed") == {("names", "h2", "h2", 4), ("names", "h2", "h2", 6)}
-    assert "plait resolver" in answer["findings"][0]["look_at"]
+    assert "plait.features.dns" in answer["findings"][0]["look_at"]
 
 
 def test_a_cut_uplink_is_reported_once(lab: Lab) -> None:

@@ -6,7 +6,7 @@ import signal
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import dns.message
 import dns.reversename
@@ -17,7 +17,7 @@ from tests.lab.docker.containers import address, says, start
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.support.internet import Internet, upstream_of
 
-from plait.lab.engine import Engine
+from plait.lab.engine import WITHOUT_BRIDGE, Engine
 from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
@@ -211,3 +211,40 @@ def test_names_on_two_hosts_lead_where_they_do_on_the_bridges_of_one(engines: En
     with suppress(WaitedInVain):
         wait_until(lambda: seen(split, owners) == expected, "all names have arrived")
     assert seen(split, owners) == expected
+
+
+@pytest.mark.slow
+def test_bursts_of_queries_and_many_connections_are_all_answered(engines: Engines) -> None:
+    h1, _ = shared(engines, "busy")
+    h1.docker("network", "create", "side")
+    beside, near = start(h1, "side", "beside"), start(h1, "busy", "near")
+    h1.docker("network", "connect", "side", "near")
+    (stub := Stub(h1, "near")).waits_for("beside", beside)
+    with stub.connect() as opened:
+        for name, expected, bursts in (("near", near, 300), ("beside", beside, 20)):
+            query = dns.message.make_query(name, "A").to_wire()
+            for _ in range(bursts):
+                sent = [opened.send(query) for _ in range(100)]
+                assert {socket.inet_ntoa(opened.recv(512)[-4:]) for _ in sent} == {expected}
+    with ExitStack() as stack, ThreadPoolExecutor(20) as pool:
+        connections = [stack.enter_context(stub.connect(socket.SOCK_STREAM)) for _ in range(100)]
+        assert list(pool.map(exchange, connections, ["beside"] * 100)) == [{beside}] * 100
+
+
+@pytest.mark.slow
+def test_names_of_plait_outlast_dockerd_and_those_of_bridges_return_with_it(engines: Engines) -> None:
+    h1 = engines["h1"]
+    h1.kill_dockerd(signal.SIGTERM)
+    h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
+    shared(engines, "live")
+    h1.docker("network", "create", "side")
+    beside, near = start(h1, "side", "beside"), start(h1, "live", "near")
+    h1.docker("network", "connect", "side", "near")
+    (stub := Stub(h1, "near")).waits_for("beside", beside)
+    stub.waits_for("near.live", near)
+    h1.kill_dockerd(signal.SIGTERM)
+    try:
+        assert (stub("near"), stub("beside")) == ({near}, {"SERVFAIL"})
+    finally:
+        h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
+    assert stub("beside") == {beside}

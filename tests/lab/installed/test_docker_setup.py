@@ -121,8 +121,10 @@ def test_a_member_gets_the_option_in_the_clusters_file_and_a_stopped_docker_stay
     assert restarts(host) == ["plait-agent.service"]
 
 
-def test_init_sets_docker_up_unless_it_is_told_not_to(host: Machine) -> None:
+def test_init_sets_docker_up_only_on_an_old_kernel(host: Machine) -> None:
     init = "plait cluster init --address 192.0.2.1 --dry-run"
+    assert "Docker" not in host.shell(init)
+    init = f"setarch --uname-2.6 {init}"
     assert "would add Plait's resolver to Docker's DNS servers" in host.shell(init)
     assert "Docker" not in host.shell(f"{init} --no-docker")
     assert host.path(DAEMON_JSON).read_text() == BEFORE

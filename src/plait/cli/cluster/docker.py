@@ -52,13 +52,12 @@ docker.add_command(adopt)
 )
 @click.option("--undo", is_flag=True, help="Restore Docker's configuration instead.")
 def setup(session: Session, file: Path, undo: bool) -> None:
-    """Configure this host's Docker for Plait; 'plait cluster init' and 'join' do so if Docker is installed.
+    """Configure a Docker that was installed after 'plait cluster init' or 'join'.
 
     This sets the agent's option 'docker', which enables the network driver, and adds Plait's DNS resolver to
-    Docker's configuration. Docker resolves the names of this host's containers itself and forwards all other
-    queries. Plait's resolver, which knows the containers of other hosts, is listed before Docker's previous
-    DNS servers, or else before this host's. Other settings are kept. Docker reads its configuration only when
-    it starts, so it is restarted, unless containers are running.
+    Docker's configuration, before its previous DNS servers or this host's. Only a host without an agent, or
+    with Linux before 5.13, needs that entry. Other settings are kept. Docker reads its configuration only
+    when it starts, so it is restarted, unless containers are running.
 
     With another --file, only that file is changed.
     """

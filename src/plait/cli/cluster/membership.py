@@ -40,7 +40,7 @@ _no_docker = click.option(
     "--no-docker",
     "leaves_docker",
     is_flag=True,
-    help="Do not run 'plait docker setup' on a host with Docker.",
+    help="Do not run 'plait docker setup', which Docker needs before Linux 5.13.",
 )
 
 

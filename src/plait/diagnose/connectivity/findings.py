@@ -26,7 +26,7 @@ _ADVICE = {
     Check.ROUTER: _FLOWS,
     Check.GROUPS: f"links between hosts or bridges that bypass Plait; {_FLOWS}",
     Check.DHCP: "the agent's log, and its component 'switch flows' in 'plait status'",
-    Check.NAMES: "the process 'plait resolver', and 'names' and 'host services' in 'plait status'",
+    Check.NAMES: "the process 'plait.features.dns', and 'names' and 'host services' in 'plait status'",
     Check.SERVICE: _FLOWS,
     Check.OUT: "the uplink (bridge_mappings), its cable and VLAN, and whether the gateway answers pings",
     Check.IN: "the receiver's uplink, and filters for MACs, addresses or ports in the physical network",

@@ -29,12 +29,15 @@ async def forwarding(facts: Facts) -> Results:
 
 
 async def docker_dns(facts: Facts) -> Results:
-    """The Docker that runs now gives Plait's resolver to its containers."""
+    """The queries of Docker's containers reach Plait's resolver."""
     config = facts.config
     is_used = config.docker and of_store(config.store) is not None
     is_used = is_used and any(each.port_id for each in facts.need_database().on_bridge(config.bridge))
     if not is_used or (daemon := await to_thread(dockerd.running)) is None:
         yield "not in use"
+        return
+    if not await to_thread(docker.needs_setup):
+        yield "Plait answers first"
         return
     file = Path(next(iter(daemon.values("--config-file")), docker.FILE))
     yield str(file)

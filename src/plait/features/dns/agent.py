@@ -62,7 +62,7 @@ class Dns(Part):
                 namespace=services.place.namespace,
                 socket=self._socket,
                 settings=partial(settings_of, config),
-                log_options=("--log-level", config.log_level, "--log-format", config.log_format),
+                log_options=(config.log_level, config.log_format),
                 ask=ask,
                 hooks=self.hooks,
             )

@@ -176,7 +176,7 @@ class _Daemon:
     async def set_guard(self, sandbox: str, ports: dns_redirect.Ports | None) -> None:
         self.find()
         work = partial(dns_redirect.set_guard, ports)
-        with suppress(FileNotFoundError):
+        with suppress(namespaces.NoSuchNamespace):
             await to_its_end(partial(namespaces.inside, self.path_of(sandbox), work))
 
 

@@ -28,6 +28,7 @@ class Outputs:
         self._resolver = resolver
         self._to_agent = to_agent
         self._reply = reply
+        self.on_turn: Callable[[], None] = lambda: None
         self.ask_docker: Callable[[AskDocker], None] = lambda asked: None
         self._forwarding = resolver.forwarding
         self._sockets: dict[int, socket.socket] = {}
@@ -43,6 +44,7 @@ class Outputs:
 
     def turn(self) -> None:
         """Carry out the resolver's pending outputs. Call it after each of its turns."""
+        self.on_turn()
         # The agent gets a name before the client gets its addresses, and connects to them.
         for message in (*self._resolver.asking.take_output(), *self._resolver.outside.take_messages()):
             self._to_agent(message)

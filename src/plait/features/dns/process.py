@@ -1,4 +1,4 @@
-"""`plait resolver`: the process that answers DNS queries on this host. The agent starts it.
+"""The process that answers DNS queries on this host. The agent starts it.
 
 It listens in the namespace of the host's services, and queries other servers from the host's own. It parses
 untrusted packets, so it drops all capabilities once its sockets are open.
@@ -26,11 +26,8 @@ from random import SystemRandom
 from time import monotonic
 from typing import NamedTuple
 
-import click
-import structlog
-
 from plait import __version__
-from plait.agent import log as logging
+from plait.agent.log import PlainLogger
 from plait.features.dns.outputs import Outputs
 from plait.features.dns.paths import handover_socket_of, pid_file_of
 from plait.features.dns.resolver.entries import EntryChange
@@ -53,7 +50,6 @@ from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import SandboxServers
 from plait.features.dns.servers import TcpServer, UdpServer, open_tcp, open_udp, reply
-from plait.flows.alias import DNS_ANSWERS_PORT
 from plait.model.container_dns import Upstream
 from plait.net import namespaces, reexec
 from plait.net.process_id import ProcessId
@@ -62,7 +58,7 @@ from plait.tasks import wait_at_most
 from plait.wire.dns import PORT
 from plait.wire.errors import MalformedMessage
 
-log = structlog.get_logger("plait.names")
+log = PlainLogger()
 
 _FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
@@ -86,20 +82,9 @@ class _Sockets(NamedTuple):
     sandboxes: list[tuple[Origin, list[int]]]
 
 
-@click.command(hidden=True)
-@click.option("--namespace", required=True, help="The network namespace of the host's services.")
-@click.option(
-    "--socket",
-    "path",
-    required=True,
-    type=click.Path(path_type=Path),
-    help="The socket to which the agent connects.",
-)
-@click.option("--log-level", default="info")
-@click.option("--log-format", default="text")
-def resolver(namespace: str, path: Path, log_level: str, log_format: str) -> None:
-    """Answer endpoints' DNS queries. The agent starts and stops this process."""
-    logging.configure(level=log_level, format=log_format)
+def run_resolver(namespace: str, path: Path, *, log_level: str, log_format: str) -> None:
+    """Answer queries in the namespace of the host's services, and the agent at `path`, until told to end."""
+    log.configure(level=log_level, format=log_format)
     _allow_many_files()
     if not path.parent.is_dir():
         # The agent that started this process is gone for good, with all its resources.
@@ -137,11 +122,12 @@ async def _run(namespace: str, path: Path, sockets: _Sockets, handover: socket.s
     agent_link: AgentLink = AgentLink(core, Hello(__version__, os.getpid(), inode, FORMAT), outputs.turn)
     udp_server, tcp_server = UdpServer(core, outputs.turn), TcpServer(core, outputs.turn)
     sandboxes = SandboxServers(core.first, outputs.turn)
+    outputs.on_turn = agent_link.has_worked.set
     outputs.ask_docker = sandboxes.ask_docker
     outputs.tick()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, agent_link.ended.set)
+        loop.add_signal_handler(number, agent_link.end)
     loop.add_signal_handler(reexec.SIGNAL, _reexec, sockets, sandboxes)
     pid_file = pid_file_of(path)
     ProcessId.of_child(os.getpid()).write(pid_file)
@@ -180,7 +166,7 @@ def _inherited_sockets() -> _Sockets | None:
 
 def _open() -> tuple[list[socket.socket], list[socket.socket]]:
     families = [family for family in _FAMILIES if family == socket.AF_INET or _has_ipv6()]
-    udp = [open_udp(family, port) for family in families for port in (PORT, DNS_ANSWERS_PORT)]
+    udp = [open_udp(family, PORT) for family in families]
     return udp, [open_tcp(family) for family in families]
 
 
@@ -220,7 +206,12 @@ class AgentLink:
         self._portions: list[EntryChange] | None = None
         self._silent: frozenset[str] = frozenset()
         self.has_names = asyncio.Event()
+        self.has_worked = asyncio.Event()
         self.ended = asyncio.Event()
+
+    def end(self) -> None:
+        self.ended.set()
+        self.has_worked.set()
 
     async def listen(self, bound: socket.socket, path: Path) -> None:
         """Serve the agent until the resolver has to end."""
@@ -229,7 +220,11 @@ class AgentLink:
         reported = Report()
         try:
             while not self.ended.is_set():
+                if self._writer is not None and not reported.busy and not reported.is_crowded:
+                    await self.has_worked.wait()
+                    self._resolver.limits.take_busy(monotonic())  # The rest before is no part of a rate.
                 await wait_at_most(self.ended, REPORT_EVERY_S)
+                self.has_worked.clear()
                 if not _is(path, inode):
                     log.warning("the resolver's socket is gone, so it ends", socket=str(path))
                     return
@@ -262,7 +257,8 @@ class AgentLink:
 
     def _now(self) -> Report:
         counts, busy = self._resolver.counts, self._resolver.limits.take_busy(monotonic())
-        return Report(self._problem(), counts.answered, counts.forwarded, counts.dropped, busy)
+        is_crowded = self._resolver.is_crowded(monotonic())
+        return Report(self._problem(), counts.answered, counts.forwarded, counts.dropped, busy, is_crowded)
 
     def _problem(self) -> str:
         if looping := self._resolver.forwarding.looping:
@@ -316,10 +312,11 @@ class AgentLink:
             case Watch(is_on):
                 self._resolver.outside.watch(is_on=is_on)
             case End():
-                self.ended.set()
+                self.end()
 
     def _disconnect(self) -> None:
         """Close the present connection: the latest one replaces it."""
+        self.has_worked.set()
         self._resolver.asking.is_connected = False
         self._resolver.outside.disconnect()
         if self._writer is not None:

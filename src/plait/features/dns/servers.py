@@ -1,8 +1,7 @@
 """The resolver's servers for UDP and TCP, which receive endpoints' queries and send the answers.
 
 The source address is the endpoint's alias (flows/alias.py), which identifies its port. The endpoint may have
-asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO. Answers of an
-endpoint's own DNS server arrive in the same form, at a second port (`apps/host_services.py`).
+asked any address: the answer is sent from the same one, by the kernel's IP_PKTINFO.
 
 Over TCP, queries are pipelined (RFC 7766). A client's connections, their open queries and their duration are
 all limited.
@@ -75,9 +74,9 @@ class UdpServer:
 
     def serve(self, opened: socket.socket) -> None:
         """Start to serve this socket."""
-        asyncio.get_running_loop().add_reader(opened, self._take, opened, opened.getsockname()[1] == PORT)
+        asyncio.get_running_loop().add_reader(opened, self._take, opened)
 
-    def _take(self, opened: socket.socket, has_queries: bool) -> None:
+    def _take(self, opened: socket.socket) -> None:
         now = monotonic()
         for _ in range(AT_ONCE):
             try:
@@ -90,10 +89,7 @@ class UdpServer:
             if client is None or flags & socket.MSG_TRUNC:
                 continue
             token = (opened, ancillary, asker)
-            if has_queries:
-                answer = self._resolver.ask(client, data, token=token, now=now, by_tcp=False)
-            else:
-                answer = self._resolver.amend(client, data, token=token, now=now)
+            answer = self._resolver.ask(client, data, token=token, now=now, by_tcp=False)
             if isinstance(answer, bytes):
                 _send(opened, answer, ancillary, asker)
         self._on_turn()

@@ -43,6 +43,7 @@ from plait.features.dns.resolver.protocol import (
     whole,
 )
 from plait.features.dns.resolver.resolver import Settings
+from plait.model.fault_kinds import DNS_CROWDED
 from plait.net import namespaces
 from plait.retry import Retry
 from plait.tasks import until_one_ends, wait_until
@@ -61,7 +62,7 @@ class ResolverSupervisor(CachePart):
     """Starts and feeds the resolver. `report` is the resolver's last one.
 
     `ask` returns when the view has the endpoints that the resolver asks for, or False. `on_queries` gets the
-    rates of its busy clients.
+    rates of its busy clients. `log_options`: its log's level and format.
     """
 
     def __init__(
@@ -79,8 +80,8 @@ class ResolverSupervisor(CachePart):
         self._namespace = namespace
         self._socket = socket
         self._settings = settings
-        command = [sys.executable, "-m", "plait.cli.main", "resolver", "--namespace", namespace]
-        self._launcher = ResolverLauncher(socket, [*command, "--socket", str(socket), *log_options])
+        command = [sys.executable, "-m", "plait.features.dns", namespace, str(socket), *log_options]
+        self._launcher = ResolverLauncher(socket, command)
         self._ask = ask
         self._asked: asyncio.Queue[Ask | OpenAddresses] = asyncio.Queue()
         self._wake = asyncio.Event()
@@ -233,6 +234,7 @@ class ResolverSupervisor(CachePart):
     def _note(self, message: Message) -> None:
         if isinstance(message, Report):
             self.report = message
+            self._engine.faults.set("DNS queue", *([DNS_CROWDED()] if message.is_crowded else []))
             self.on_queries(dict(message.busy))
             self._engine.components.set(COMPONENT, message.problem or "ok")
         elif isinstance(message, Ask | OpenAddresses):

@@ -10,6 +10,7 @@ is refused.
 import asyncio
 import math
 import time
+from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
@@ -50,6 +51,7 @@ MAX_OF_HOST = 16384
 EVICTED_AT_ONCE = 512
 SWEEP_S = 60.0
 LOGGED_PER_S = 20
+_NEARLY = 0.8
 
 NO_RESOLVER = FaultKind(
     "domains-no-resolver",
@@ -62,6 +64,14 @@ FULL = FaultKind(
     "{of_host} for a host",
     "allow large providers by their prefixes, or restart the containers that have resolved so many",
     is_warning=True,
+)
+NEARLY_FULL = FaultKind(
+    "domains-nearly-full",
+    "rules with domains hold over 80 % of their {of_group} addresses for a security group, or {of_host} for "
+    "a host",
+    "allow large providers by their prefixes",
+    is_warning=True,
+    explained_by=(FULL.code,),
 )
 NO_EXPIRY = FaultKind(
     "domains-no-expiry",
@@ -82,7 +92,7 @@ class DomainRules(Part):
         self._grace_s = driver.config.of(DomainOptions).domain_grace_s
         self._own = OwnAddressFollower(driver, self._remove_own)
         self.subparts = (self._own,)
-        self._evicted_at = self._refused_at = -math.inf
+        self._evicted_at = self._refused_at = self._counted_at = -math.inf
         self._confirmed, self._has_addresses = asyncio.Event(), asyncio.Event()
         self._evicting = asyncio.Lock()
         self._logs = TokenBuckets(LOGGED_PER_S, 1 / LOGGED_PER_S)
@@ -147,6 +157,8 @@ class DomainRules(Part):
         if newer := [each for each in renewed if each != self._known(each)]:
             self._engine.change(Change(DomainAddress, each.id, each) for each in newer)
             self._has_addresses.set()
+            if time.monotonic() > self._counted_at + 1:
+                self._report_nearly_full(time.time())
         owners = [Key(ADDRESS, each.address) for each in records]
         owners += (Key("rule", rule.id) for rule in rules)
         owners += (Key("slot", slot.id) for rule in rules for slot in slots_of(rule))
@@ -193,6 +205,18 @@ class DomainRules(Part):
 
     # -- limits
 
+    def _report_nearly_full(self, now: float) -> None:
+        """Only the addresses count that can't be evicted."""
+        needed = Counter[str]()
+        if self._view.count(DomainAddress) > _NEARLY * MAX_OF_GROUP:
+            self._counted_at, records = time.monotonic(), self._view.all(DomainAddress)
+            needed.update(
+                each.group for each in records if each.until + MIN_GRACE_S >= now or self._is_held(each)
+            )
+        share = max(max(needed.values(), default=0) / MAX_OF_GROUP, needed.total() / MAX_OF_HOST)
+        fault = NEARLY_FULL(of_group=f"{MAX_OF_GROUP:,}", of_host=f"{MAX_OF_HOST:,}")
+        self._engine.faults.set("room for domains", *([fault] if share > _NEARLY else []))
+
     def _full_groups(self, records: Collection[DomainAddress]) -> set[str]:
         """Return the groups that have no room for these records; all groups if only the host has none."""
         new = [each.group for each in records if self._known(each) is None]
@@ -229,6 +253,7 @@ class DomainRules(Part):
         aging = [each for each in self._view.all(DomainAddress) if each.until + self._grace_s / 2 < now]
         unused = await self._unused(aging, now)
         self._remove([each for each in unused if each.until + self._grace_s < now])
+        self._report_nearly_full(now)
 
     def _can_list(self, id: str) -> bool:
         """Whether the connections of a security group can be listed."""

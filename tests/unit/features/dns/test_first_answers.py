@@ -166,6 +166,14 @@ def test_no_query_of_a_busy_container_is_dropped_or_refused() -> None:
     }
 
 
+def test_a_restricted_container_has_as_many_open_queries_as_with_docker_and_is_reported_before() -> None:
+    container, crowded = Container(FRONT, is_restricted=True), []
+    for _ in range(1024):
+        assert container.ask("allowed.example") in ("upstream", "waits")
+        crowded.append(container.resolver.is_crowded(0))
+    assert (crowded[700], crowded[900], container.resolver.is_crowded(61)) == (False, True, False)
+
+
 @given(st.integers(0, 30), st.binary(max_size=30))
 def test_a_damaged_query_of_a_guarded_container_goes_nowhere(kept: int, rest: bytes) -> None:
     container = Container(FRONT, BRIDGE, is_internal=True)

@@ -23,6 +23,7 @@ from plait.features.dns.resolver.outside_answers import (
 from plait.features.dns.resolver.resolver import Resolver, Settings
 from plait.features.dns.resolver.upstream import Open, Reply
 from plait.model.entities import OtherNames
+from plait.wire.dns import decode_query
 
 from .world import DB, WEB, change, world
 
@@ -63,8 +64,9 @@ class Host:
         self._receive(self.resolver.ask(ofport, query, token=0, now=self.now, by_tcp=False))
 
     def overhear(self, name: str, address: str) -> None:
-        answer = response(dns.message.make_query(name, "A"), f"{name}. 60 A {address}")
-        self._receive(self.resolver.amend(WEB, answer.to_wire(), token=0, now=self.now))
+        answer = response(query := dns.message.make_query(name, "A"), f"{name}. 60 A {address}")
+        self.outside.note_own_answer(WEB, decode_query(query.to_wire()), answer.to_wire(), self.now)
+        self._receive(None)
 
     def wait(self, seconds: float) -> None:
         self.now += seconds
@@ -200,9 +202,10 @@ def test_an_answer_of_the_client_s_own_server_opens_nothing(host: Host) -> None:
     host.plug(WEB, None, other="refuse")
     host.overhear(API, "203.0.113.66")
     host.plug(WEB, ALLOWED, other="refuse")
-    host.overhear(API, "203.0.113.66")
+    host.wait(0)
+    host.ask(API)
     assert host.confirm() == [("p1", API, ADDRESS)]
-    assert host.received == ["203.0.113.66 60", f"{ADDRESS} {Settings().ttl_s}"]
+    assert host.received == [f"{ADDRESS} {Settings().ttl_s}"]
 
 
 def test_an_observer_gets_the_last_names_of_any_port_and_refused_names_as_text(host: Host) -> None:

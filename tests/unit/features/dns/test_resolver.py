@@ -82,46 +82,6 @@ def test_resolver_refuses_other_names_when_the_client_has_its_own_server(name: s
     assert resolver.counts.forwarded == 0
 
 
-def own_answer(name: str, *, is_recursive: bool = True) -> bytes:
-    response = dns.message.make_response(dns.message.make_query(name, "A", flags=dns.flags.RD * is_recursive))
-    response.set_rcode(dns.rcode.NXDOMAIN)
-    return response.to_wire()
-
-
-@pytest.mark.parametrize("other_names", [OtherNames.REFUSE, OtherNames.HOLD])
-def test_our_answer_replaces_that_of_a_clients_own_server_for_our_names(other_names: OtherNames) -> None:
-    theirs = own_answer("www.")
-    ours = dns.message.from_wire(with_client(made(), other_names).amend(WEB, theirs, token=1, now=0))
-    assert (ours.id, ours.question) == (
-        dns.message.from_wire(theirs).id,
-        dns.message.from_wire(theirs).question,
-    )
-    assert {each.address for each in ours.answer[0]} == {"10.0.0.2", "10.0.0.3"}
-
-
-@pytest.mark.parametrize(
-    ("other_names", "answer"),
-    [
-        (OtherNames.REFUSE, own_answer("nobody.")),
-        (OtherNames.HOLD, own_answer("www.example.")),
-        (OtherNames.FORWARD, own_answer("www.")),
-        # A recursive server asks the root for top-level domains, which may be the names of containers.
-        (OtherNames.REFUSE, own_answer("www.", is_recursive=False)),
-        (OtherNames.REFUSE, question("www.")),
-    ],
-    ids=["unknown", "foreign", "no own server", "iterative", "query"],
-)
-def test_other_answers_of_a_clients_own_server_pass_unchanged(other_names: OtherNames, answer: bytes) -> None:
-    assert with_client(made(), other_names).amend(WEB, answer, token=1, now=0) == answer
-
-
-@given(st.integers(0, 20), st.binary(max_size=30))
-def test_a_damaged_answer_passes_unchanged_or_is_replaced_by_a_whole_one(kept: int, rest: bytes) -> None:
-    damaged = own_answer("www.")[:kept] + rest
-    passed = with_client(made(), OtherNames.REFUSE).amend(WEB, damaged, token=1, now=0)
-    assert passed == damaged or dns.message.from_wire(passed).flags & dns.flags.AA
-
-
 def test_an_early_query_waits_until_the_clients_servers_are_known() -> None:
     resolver = with_client(made(), OtherNames.HOLD)
     assert code_of(resolver.ask(WEB, question("www."), token=1, now=0, by_tcp=False)) == "NOERROR"

@@ -189,6 +189,13 @@ async def test_a_new_address_is_refused_and_reported_when_none_can_be_evicted(ho
     assert (host.known, host.reports("DNS answers are refused")) == (set(), False)
 
 
+async def test_a_nearly_full_group_is_reported_before_an_answer_is_refused(host: Host) -> None:
+    assert (await host.accepts("a", 1, 2), host.reports("over 80 %")) == (True, False)
+    assert (await host.accepts("a", 3), host.reports("over 80 %")) == (True, True)
+    await host.sweep(after_s=1000)
+    assert (host.known, host.reports("over 80 %")) == ({1, 2, 3}, False)
+
+
 async def test_an_address_expires_unless_its_group_has_a_connection(host: Host) -> None:
     host.remember("a", 1, 2, ended_s=4000)
     host.remember("a", 3, ended_s=3000)

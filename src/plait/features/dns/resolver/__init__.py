@@ -4,4 +4,5 @@ a host's view --feed.py--> entries --protocol.py--> name_index.py
 query --> resolver.py --> answering.py --ours--> answer
                                        --not ours--> forwarding.py --> upstream.py
                                                      forwarding.py --> outside_answers.py --> answer
+query to Docker's resolver --> first_answers.py, with the names of sandboxes.py --> the same, or Docker
 """

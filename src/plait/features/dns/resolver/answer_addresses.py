@@ -2,19 +2,17 @@
 
 from collections.abc import Iterator
 from ipaddress import ip_address
-from typing import NamedTuple
-
-import dns.message
-import dns.rdata
-from dns.rdataclass import IN
-from dns.rdatatype import AAAA, ANY, CNAME, HTTPS, SVCB, A
-from dns.rdtypes.svcbbase import ParamKey, SVCBBase
+from typing import TYPE_CHECKING, NamedTuple
 
 from plait.features.dns.resolver.upstream import MAX_TTL_S, UNREADABLE
+from plait.wire.dns import IN, Type
+
+if TYPE_CHECKING:
+    import dns.rdata
 
 MAX_ADDRESSES = 256
 MAX_CNAMES = 16
-ADDRESS_TYPES = frozenset({A, AAAA, HTTPS, SVCB, ANY})
+ADDRESS_TYPES = frozenset({Type.A, Type.AAAA, Type.HTTPS, Type.SVCB, Type.ANY})
 """The types of questions whose answers have addresses."""
 
 
@@ -31,6 +29,9 @@ def addresses_in(answer: bytes) -> AnswerAddresses:
     Records of other names and sections don't count. The hints of HTTPS and SVCB records do, because clients
     may connect to them (RFC 9460, section 7.3).
     """
+    import dns.message  # As in `parse_answer`.
+    from dns.rdatatype import AAAA, ANY, CNAME, A
+
     try:
         message = dns.message.from_wire(answer)
         (question,) = message.question
@@ -49,7 +50,10 @@ def addresses_in(answer: bytes) -> AnswerAddresses:
     return AnswerAddresses(tuple(canonical), min(MAX_TTL_S, max([ttl_s, *(each.ttl for each in found)])))
 
 
-def _addresses(record: dns.rdata.Rdata) -> Iterator[str]:
+def _addresses(record: "dns.rdata.Rdata") -> Iterator[str]:
+    from dns.rdatatype import AAAA, A
+    from dns.rdtypes.svcbbase import ParamKey, SVCBBase
+
     if record.rdtype in (A, AAAA):
         yield record.to_text()
     elif isinstance(record, SVCBBase):

@@ -69,7 +69,7 @@ class FirstAnswers:
     ) -> bytes | Later | None:
         """As `Resolver.ask`."""
         scope = self.scope(origin)
-        held = HeldQuery(scope.sandbox.ofport, data, token, by_tcp, None, origin)
+        held = HeldQuery(scope.sandbox.ofport, data, token, by_tcp, origin)
         if not scope.sandbox.is_inspected and self._is_new(origin.path) and self._of_new.hold(held, now):
             return LATER
         return self._resolver.start(scope, held, now)

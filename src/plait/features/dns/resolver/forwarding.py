@@ -143,10 +143,13 @@ class Forwarding:
 
     def has_room(self, client: int) -> bool:
         """Whether there is a server, and a further query of a client takes no room that others may need."""
-        is_calm = (
-            len(self._flights) < MAX_FLIGHTS // 2 and self._waiting.get(client, 0) < MAX_WAITING_OF_CLIENT
+        return self.load(client) < 0.5 and not self.looping.issuperset(self.servers)
+
+    def load(self, client: int) -> float:
+        """Return the used share of the first limit that a client's queries would meet."""
+        return max(
+            len(self._flights) / (MAX_FLIGHTS // 2), self._waiting.get(client, 0) / MAX_WAITING_OF_CLIENT
         )
-        return is_calm and not self.looping.issuperset(self.servers)
 
     # -- questions
 

@@ -57,16 +57,12 @@ class LookupResult(msgspec.Struct, frozen=True, tag="answer"):
 
 
 class HeldQuery(NamedTuple):
-    """A query, as `Resolver.ask` got it. `own_answer`: the answer to it by the client's own server.
-
-    `origin`: the sandbox in which it was intercepted.
-    """
+    """A query, as `Resolver.ask` got it. `origin`: the sandbox in which it was intercepted."""
 
     client: int
     data: bytes
     token: object
     by_tcp: bool
-    own_answer: bytes | None = None
     origin: Origin | None = None
 
 

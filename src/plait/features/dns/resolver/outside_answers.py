@@ -8,7 +8,7 @@ Rule 2: an answer that the agent has not confirmed in time leaves with a TTL of 
 the agent has answered again.
 Rule 3: each client's last answers are kept. The agent gets those that it has missed, because the client uses
 their addresses already: after a restart, a new rule, or the start of an observation.
-Rule 4: an answer of a client's own server opens nothing, because any endpoint may pose as that server.
+Rule 4: an answer of Docker's resolver opens nothing, because the container may pose as that resolver.
 """
 
 import math
@@ -25,7 +25,8 @@ from plait.wire.dns import MAX_SIZE_BYTES, Code, Labels, Query, refusal, text_of
 
 PATIENCE_S = 2.0
 """How long an answer waits for the agent. Docker waits 4 s for an answer, glibc and musl 5 s."""
-MAX_HELD_OF_CLIENT = 128
+MAX_HELD_OF_CLIENT = 1024
+"""As many as Docker's resolver forwards at once."""
 MAX_KEPT_OF_CLIENT = 128
 KEPT_S = 86400.0
 _TTL_ROUNDING_S = 1.0
@@ -204,8 +205,12 @@ class OutsideAnswers:
         self._request(client.port, answer, restriction, now, _Held(ofport, query, token, data))
         return None
 
+    def load(self, ofport: int) -> float:
+        """Return the used share of a client's limit of held answers."""
+        return self._held[ofport] / MAX_HELD_OF_CLIENT
+
     def note_own_answer(self, ofport: int, query: Query, data: bytes, now: float) -> None:
-        """Keep an answer of a client's own server for observers."""
+        """Keep an answer of Docker's resolver for observers."""
         if (client := self._client_at(ofport)) is not None and _has_addresses(query, data):
             self._keep(ofport, client, query, _Answer(query.labels, data, now, is_trusted=False))
         else:

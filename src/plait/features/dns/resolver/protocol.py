@@ -67,6 +67,7 @@ class Report(msgspec.Struct, frozen=True, tag="report"):
     """A problem ("" if there is none), and counters since the start.
 
     `busy`: (port number, queries a second) of the clients that sent many since the last report.
+    `is_crowded`: see `Resolver.is_crowded`.
     """
 
     problem: str = ""
@@ -74,6 +75,7 @@ class Report(msgspec.Struct, frozen=True, tag="report"):
     forwarded: int = 0
     dropped: int = 0
     busy: tuple[tuple[int, int], ...] = ()
+    is_crowded: bool = False
 
 
 class End(msgspec.Struct, frozen=True, tag="end"):

@@ -1,6 +1,8 @@
 """The resolver of a host: it limits clients, answers our names and forwards the others. No sockets, no
 clock."""
 
+import math
+
 import msgspec
 
 from plait.features.dns.resolver.answering import Answering, Forward, read_query
@@ -21,7 +23,7 @@ from plait.features.dns.resolver.outside_answers import OutsideAnswers
 from plait.features.dns.resolver.sandboxes import SandboxScope
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
-from plait.wire.dns import Code, Query, decode_query, query_of, refusal
+from plait.wire.dns import Code, Query, decode_query, refusal
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolv_conf import Server, ServerOptions
 
@@ -32,6 +34,8 @@ BUSY_PER_S = 100
 """The rates of slower clients are not reported."""
 OUTSIDERS = 0
 """The client that stands for all containers outside Plait's networks. It gets none of Plait's names."""
+NEARLY_FULL = 0.8
+CROWDED_FOR_S = 60.0
 _SHORTEST_S = 0.5
 
 
@@ -71,6 +75,7 @@ class Resolver:
         self.first = FirstAnswers(self)
         self._replies: list[Output] = []
         self._serial = 0
+        self._crowded_at = -math.inf
         self._begin(self.settings)
 
     def _begin(self, settings: Settings) -> None:
@@ -124,6 +129,10 @@ class Resolver:
         waiting = self.forwarding, self.asking, self._early, self._unknown, self.outside, self.first
         return min(each.next_deadline() for each in waiting)
 
+    def is_crowded(self, now: float) -> bool:
+        """Whether a client's waiting queries have recently been near a limit."""
+        return now < self._crowded_at + CROWDED_FOR_S
+
     # -- what it is asked
 
     def ask(
@@ -150,19 +159,6 @@ class Resolver:
             self.counts.dropped += 1
             return None
         return self.start(scope, query, now)
-
-    def amend(self, client: int, answer: bytes, *, token: object, now: float) -> bytes | Later:
-        """Return the answer of a client's own server, or ours in its place if the name is Plait's."""
-        scope = self.index.client(client)
-        if scope is None or scope.other_names is OtherNames.FORWARD:
-            return answer
-        try:
-            data = query_of(answer)
-        except MalformedMessage:
-            return answer
-        if data is None or not self.limits.admits(client, now):
-            return answer
-        return self.start(scope, HeldQuery(client, data, token, False, answer), now) or answer
 
     def start(self, scope: Scope, query: HeldQuery, now: float) -> bytes | Later | None:
         """Answer a query, unless it has to wait until the agent has looked its name up."""
@@ -202,7 +198,7 @@ class Resolver:
         if not isinstance(found, FoundName) or found.node is not None:
             return None
         self.counts.answered += 1
-        return waiting.own_answer or refusal(query, Code.SERVFAIL)
+        return refusal(query, Code.SERVFAIL)
 
     def _answer(
         self, scope: Scope, query: HeldQuery, now: float, *, may_wait: bool = True
@@ -231,9 +227,6 @@ class Resolver:
             return LATER
         if restriction is not None and not scope.is_internal and restriction.allows(other.query.labels):
             return self.forward(query, other, now)
-        if query.own_answer is not None:
-            self.outside.note_own_answer(query.client, other.query, query.own_answer, now)
-            return query.own_answer
         if restriction is not None:
             self.counts.answered += 1
             return self.outside.refuse(client.port, restriction, other.query, by_tcp=query.by_tcp)
@@ -246,8 +239,10 @@ class Resolver:
 
     def forward(self, query: HeldQuery, other: Forward, now: float) -> bytes | Later:
         """Pass a query to the upstream servers."""
-        client, _, token, by_tcp, *_ = query
+        client, _, token, by_tcp, _ = query
         self.counts.forwarded += 1
+        if max(self.forwarding.load(client), self.outside.load(client)) >= NEARLY_FULL:
+            self._crowded_at = now
         cached = self.forwarding.ask(
             other.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=other.is_near
         )

@@ -11,12 +11,10 @@ from collections.abc import Callable
 from enum import Enum
 from itertools import count
 from struct import Struct
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
-import dns.exception
-import dns.message
-import dns.rdatatype
 import msgspec
+from dns.exception import DNSException
 from msgspec.structs import replace
 
 from plait.wire.dns import (
@@ -40,6 +38,9 @@ from plait.wire.dns import (
 )
 from plait.wire.resolv_conf import Server
 
+if TYPE_CHECKING:
+    import dns.message
+
 K = TypeVar("K")
 
 _TTL = Struct("!I")
@@ -53,7 +54,7 @@ FAILURE_TTL_S = 1
 
 _HEADER = Struct("!HHHHHH")
 _OPT_RECORD = Struct("!BHHIH")
-UNREADABLE = (dns.exception.DNSException, ValueError, LookupError, TypeError, AssertionError)
+UNREADABLE = (DNSException, ValueError, LookupError, TypeError, AssertionError)
 """Exceptions of dnspython for bytes that are no message, as far as its source and fuzzing show."""
 
 
@@ -245,6 +246,8 @@ def parse_answer(answer: bytes) -> CachedAnswer | None:
 
     None if it is malformed.
     """
+    import dns.message  # It takes 3 MB, and the agent imports this module only for its types.
+
     try:
         message = dns.message.from_wire(answer, ignore_trailing=False)
         code = message.rcode()
@@ -274,12 +277,12 @@ def _in_random_case(label: bytes, bits: Bits) -> bytes:
     )
 
 
-def _ttl_s(message: dns.message.Message) -> int:
+def _ttl_s(message: "dns.message.Message") -> int:
     """Return how long to cache it; without answers as long as its SOA permits (RFC 2308, section 5), or 0."""
     if message.answer:
         return min(MAX_TTL_S, *(each.ttl for each in (*message.answer, *message.authority)))
     for each in message.authority:
-        if each.rdtype == dns.rdatatype.SOA:
+        if each.rdtype == Type.SOA:
             return min(MAX_NEGATIVE_TTL_S, each.ttl, int(each[0].minimum))
     return 0
 
