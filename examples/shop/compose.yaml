@@ -46,6 +46,13 @@ services:
     <<: *app
     command: [python3, /app/worker.py]
 
+  migrate:
+    <<: *app
+    command: [python3, /app/migrate.py]
+    restart: "no"
+    networks: [back]
+    profiles: [jobs]
+
   db:
     image: postgres:15
     restart: unless-stopped

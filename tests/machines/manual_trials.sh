@@ -12,6 +12,8 @@ all_trials() {
     the_manager_dies
     the_former_manager_returns
     plait_is_upgraded
+    the_shop_is_prepared_for_deployments
+    the_shop_is_deployed_ten_times
     plait_is_removed
     the_first_tutorial_is_followed
     a_server_reboots
@@ -154,10 +156,71 @@ plait_is_upgraded() {
     the_laptop_reads_an_order
 }
 
+the_shop_is_prepared_for_deployments() {
+    walk docs/how-to/deploy.md '^## 1'
+    # Without a registry, each version is built on the first one's image.
+    on_each "$hosts" 'docker tag shop-api shop-base
+        cp -r /usr/share/doc/plait/examples/shop source; cp shop/compose.override.yaml source
+        printf "FROM shop-base\nCOPY . /app/\n" >source/app/Dockerfile
+        cd shop; docker compose up --wait'
+    eventually h1 'docker exec shop-web-1 getent hosts api | grep -wF "$(plait service show api | grep -oPm 1 "^addresses +\K[0-9.]+")"'
+    a_visitor_buys
+}
+
+visitors_order() { # at proxy $1 until there is the file `enough`; each request leaves its status
+    while [ -d "$place" ] && [ ! -e "$place/enough" ] && kill -0 $$ 2>/dev/null; do
+        visit "$1" /api/orders -d tea -o /dev/null -w '%{http_code}\n' || true
+        sleep 0.2
+    done >>"$place/requests"
+}
+
+deploy() { # $1: the version, $2: its migration, $3: the exit status of the guide's commands on both hosts
+    local page=docs/how-to/deploy.md line
+    say "version $1 is deployed from fresh folders on both hosts at once"
+    read -r line _ < <(next_commands $page '^## 2' 0)
+    on_each "$hosts" "echo '$2' >source/app/migrations/1$1.sql
+        rm -r shop; cp -r source shop; echo DB_PASSWORD=example >shop/.env
+        status=0; DOCKER_BUILDKIT=0 sh -ec '$(block $page "$line")' >deployed 2>&1 || status=\$?
+        [ \$status = $3 ] || { cat deployed; exit 1; }"
+}
+
+the_shop_is_deployed_ten_times() {
+    local host version before visitors=() running='docker inspect -f {{.Name}}{{.State.StartedAt}} $(docker ps -q)'
+    rm -f "$place/enough" "$place/requests"
+    for host in $hosts; do
+        visitors_order "$host" &
+        visitors+=($!)
+    done
+    for version in {01..10}; do
+        if [ "$version" = 04 ]; then
+            before=$(on_each "$hosts" "$running" | sort)
+            deploy "$version" 'DROP TABLE absent' 1
+            [ "$(on_each "$hosts" "$running" | sort)" = "$before" ] || fail "a failed migration has replaced a container"
+            on_each "$hosts" 'docker logs shop-migrate 2>&1 | grep "absent.* does not exist"; rm source/app/migrations/104.sql'
+            continue
+        elif [ "$version" = 07 ]; then
+            on_each "$hosts" 'sed -i "/^services:/a\\  mailer: {image: shop-base, command: [sleep, 1d], restart: always, networks: [front]}" source/compose.yaml'
+            walk docs/how-to/deploy.md '^## Add a service'
+        fi
+        deploy "$version" "ALTER TABLE orders ADD v$version int" 0
+        on_each "$hosts" "cd shop; docker compose exec -T api cat /app/migrations/1$version.sql"
+    done
+    touch "$place/enough"
+    wait "${visitors[@]}"
+    say "the statuses of the requests:"$'\n'"$(sort "$place/requests" | uniq -c)"
+    [ "$(sort -u "$place/requests")" = 201 ] || fail "a request has failed during a deployment"
+    [[ $(visit h1 /api/orders/1) == *'"v10"'* ]] || fail "the last migration has not run"
+    on h2 <<<'docker exec shop-mailer-1 curl -fsSm 10 http://example.com/'
+    refused h2 'docker exec shop-mailer-1 curl -sSm 3 http://web/' 'curl: (28)'
+    walk docs/how-to/deploy.md '^## Verify it|^## Run a job'
+    on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start'
+    on h2 <<<'docker rm -f shop-mailer-1; plait application forget shop mailer'
+}
+
 plait_is_removed() { # h2 is the manager by now.
     walk docs/how-to/devices.md '^## Remove it'
     walk docs/how-to/suggest.md '^## Undo it'
-    on h2 <<<'docker exec shop-api-1 curl -fsSm 10 http://198.51.100.10/'
+    on h2 <<<'docker exec shop-worker-1 curl -fsSm 10 http://198.51.100.10/'
     walk docs/how-to/compose.md '^## Move it back'
     walk docs/how-to/https.md '^## Remove the proxy'
     walk docs/how-to/uninstall.md '^# Remove a host|^## Remove the whole cluster' h1 h2

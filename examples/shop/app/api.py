@@ -6,6 +6,8 @@ GET  /api/health      check the connections to PostgreSQL and Redis
 """
 
 import json
+import signal
+import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from backends import ERRORS, QUEUE, cache, query
@@ -41,4 +43,8 @@ class Api(BaseHTTPRequestHandler):
     do_GET = do_POST = respond  # noqa: N815
 
 
-ThreadingHTTPServer(("", 8000), Api).serve_forever()
+with ThreadingHTTPServer(("", 8000), Api) as server:
+    # After the stop signal, accept the connections that are on their way, and finish all requests.
+    signal.signal(signal.SIGTERM, lambda *_: threading.Timer(3, server.shutdown).start())
+    server.daemon_threads = False
+    server.serve_forever()

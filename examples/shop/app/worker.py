@@ -4,6 +4,8 @@ It exits if it loses PostgreSQL or Redis, and Docker restarts it.
 """
 
 import os
+import signal
+import threading
 from urllib.request import urlopen
 
 from backends import QUEUE, cache, query
@@ -18,7 +20,9 @@ def pay(order):
         return f"failed: {error}"
 
 
-while True:
-    if queued := cache.blpop(QUEUE, timeout=5):
+is_stopping = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: is_stopping.set())  # It finishes the order that it has taken.
+while not is_stopping.is_set():
+    if queued := cache.blpop(QUEUE, timeout=2):
         order = int(queued[1])
         query("UPDATE orders SET state = %s WHERE id = %s RETURNING id", pay(order), order)

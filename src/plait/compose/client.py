@@ -10,12 +10,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from plait.compose.project import ComposeNetwork, ComposeProject, ComposeService
 from plait.model.checks import Invalid
+from plait.model.docker import AddressPool, NetworkDefinition
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""
-ALL_PROFILES = "--profile=*"
 _LABEL = "com.docker.compose."
 
 T = TypeVar("T")
@@ -29,13 +28,13 @@ class Mount(msgspec.Struct, frozen=True):
 
 class Service(msgspec.Struct, frozen=True):
     image: str = ""
-    build: object = None
+    build: dict[str, Any] | None = None
     environment: dict[str, str | None] = {}
     labels: dict[str, str] = {}
-    networks: dict[str, object] = {}
+    networks: dict[str, dict[str, Any] | None] = {}
     dns: tuple[str, ...] = ()
     dns_search: tuple[str, ...] = ()
-    dns_opt: tuple[str, ...] = ()
+    expose: tuple[str | int, ...] = ()
     ports: tuple[dict[str, Any], ...] = ()
     depends_on: dict[str, dict[str, Any]] = {}
     volumes: tuple[Mount, ...] = ()
@@ -44,10 +43,16 @@ class Service(msgspec.Struct, frozen=True):
     network_mode: str = ""
     ipc: str = ""
     pid: str = ""
+    profiles: tuple[str, ...] = ()
+    restart: str = ""
+    scale: int | None = None
+    deploy: dict[str, Any] = {}
+    healthcheck: object = None
 
     @property
     def has_data(self) -> bool:
-        return any(each.type in ("volume", "bind") and not each.read_only for each in self.volumes)
+        written = (each for each in self.volumes if not each.read_only and not each.source.endswith(".sock"))
+        return any(each.type in ("volume", "bind") for each in written)
 
 
 class Ipam(msgspec.Struct, frozen=True):
@@ -64,6 +69,30 @@ class Network(msgspec.Struct, frozen=True):
     driver: str = ""
     driver_opts: dict[str, str] = {}
     ipam: Ipam = Ipam()
+    attachable: bool = False
+    labels: dict[str, str] = {}
+
+    def definition(self, project: str, key: str) -> NetworkDefinition:
+        """Return the bridge that Compose would create."""
+        return NetworkDefinition(
+            name=self.name,
+            pools=tuple(
+                AddressPool(
+                    pool["subnet"],
+                    pool.get("gateway", ""),
+                    pool.get("ip_range", ""),
+                    pool.get("aux_addresses", {}),
+                )
+                for pool in self.ipam.config
+                if "subnet" in pool
+            ),
+            options=self.driver_opts,
+            labels=self.labels | {f"{_LABEL}project": project, f"{_LABEL}network": key},
+            is_internal=self.internal,
+            is_attachable=self.attachable,
+            has_ipv4=self.enable_ipv4,
+            has_ipv6=self.enable_ipv6,
+        )
 
 
 class Config(msgspec.Struct, frozen=True):
@@ -73,44 +102,36 @@ class Config(msgspec.Struct, frozen=True):
     services: dict[str, Service] = {}
     networks: dict[str, Network] = {}
 
-    def as_project(self) -> ComposeProject:
-        networks = {
-            key: ComposeNetwork(
-                name=each.name,
-                is_external=each.external,
-                driver=each.driver,
-                ipam_driver=each.ipam.driver,
-                options=each.driver_opts,
-                has_ipv4=each.enable_ipv4,
-                pool_keys=frozenset(name for pool in each.ipam.config for name in pool),
-            )
-            for key, each in self.networks.items()
-        }
-        services = {
-            key: ComposeService(
-                tuple(each.networks),
-                {server: server for server in each.dns},
-                tuple(each.depends_on),
-                each.dns_search,
-                each.dns_opt,
-            )
-            for key, each in self.services.items()
-        }
-        return ComposeProject(self.name, networks, services)
+    @property
+    def used_networks(self) -> dict[str, Network]:
+        used = {key for service in self.services.values() for key in service.networks}
+        return {key: network for key, network in self.networks.items() if key in used}
+
+    def image_of(self, service: str) -> str:
+        return self.services[service].image or f"{self.name}-{service}"
 
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """`project` and `service` are empty unless `docker compose up` has created it, from `files`."""
+    """`project` and `service` are empty unless `docker compose up` has created it, from `files` in `folder`.
+
+    `error`: why its last start failed.
+    """
 
     name: str
     project: str
     service: str
     files: tuple[str, ...]
+    folder: str
     is_running: bool
+    has_run: bool
+    error: str
+    dns: tuple[str, ...]
+    dns_search: tuple[str, ...]
     networks: frozenset[str]
     environment: Mapping[str, str]
-    has_anonymous_volumes: bool
+    is_holder: bool
+    """Whether it has anonymous volumes, which only it ties to its service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,8 +145,16 @@ class Compose:
         return replace(self, command=(*self.command, *options))
 
     def config(self) -> Config:
-        """Return the project with the services of all profiles."""
-        return _decoded(self.run(ALL_PROFILES, "config", "--format=json"), Config)
+        """Return the project with the services of all profiles, but for those that Compose can't load."""
+        try:
+            return _decoded(self.run("--profile=*", "config", "--format=json"), Config)
+        except Invalid:
+            config = _decoded(self.run("config", "--format=json"), Config)
+        for profile in self.run("config", "--profiles").split():
+            with suppress(Invalid):
+                more = _decoded(self.run(f"--profile={profile}", "config", "--format=json"), Config)
+                config = Config(config.name, config.services | more.services, config.networks | more.networks)
+        return config
 
     def run(self, *arguments: str) -> str:
         return _run((*self.command, *arguments), self.folder)
@@ -148,35 +177,63 @@ def docker(*arguments: str) -> str:
     return _run(("docker", *arguments))
 
 
-def network_drivers() -> dict[str, str]:
-    """Return the driver of each of Docker's networks, by its name."""
-    lines = docker("network", "ls", "--format={{.Driver}} {{.Name}}").splitlines()
-    return {name: driver for driver, _, name in (line.partition(" ") for line in lines)}
+def present_networks() -> dict[str, Network]:
+    """Return Docker's networks with their drivers and options, by name."""
+    return {
+        shown["Name"]: Network(shown["Name"], driver=shown["Driver"], driver_opts=shown["Options"] or {})
+        for shown in _inspected("network", "--quiet")
+    }
 
 
-def containers_of(config: Config) -> list[Container]:
-    """Return the project's containers and all others in its own networks, running or not."""
-    own = [f"--filter=label={_LABEL}project={config.name}"]
-    attached = [f"--filter=network={each.name}" for each in config.networks.values() if not each.external]
-    ids = {id for filters in (own, attached) if filters for id in docker("ps", "-aq", *filters).split()}
-    shown = _decoded(docker("container", "inspect", *ids), list[dict[str, Any]]) if ids else []
-    return sorted(map(_container, shown), key=lambda each: each.name)
+def all_containers() -> list[Container]:
+    """Return Docker's containers, running or not."""
+    return sorted(map(_container, _inspected("container", "--quiet", "--all")), key=lambda each: each.name)
+
+
+def exposed_ports(image: str) -> list[str]:
+    """Return the ports of an image, like `80/tcp`; none if this host lacks it."""
+    with suppress(Invalid):
+        return list(
+            _decoded(docker("image", "inspect", image), list[Any])[0]["Config"].get("ExposedPorts") or ()
+        )
+    return []
+
+
+def _inspected(kind: str, *flags: str) -> list[dict[str, Any]]:
+    """Return all objects of a kind. One that is removed after the listing fails the inspection."""
+    ids = docker(kind, "ls", *flags).split()
+    while ids:
+        try:
+            return _decoded(docker(kind, "inspect", *ids), list[dict[str, Any]])
+        except Invalid:
+            if not (gone := {*ids} - {*docker(kind, "ls", *flags).split()}):
+                raise
+            ids = [id for id in ids if id not in gone]
+    return []
 
 
 def _container(shown: Mapping[str, Any]) -> Container:
     labels = shown["Config"]["Labels"] or {}
     labels = labels if labels.get(f"{_LABEL}oneoff") == "False" else {}
+    state, config = shown["State"], shown["HostConfig"]
+    has_run = not state["StartedAt"].startswith("0001")
+    anonymous = {
+        each["Name"] for each in shown["Mounts"] if re.fullmatch(r"[0-9a-f]{64}", each.get("Name", ""))
+    }
     return Container(
         name=shown["Name"].lstrip("/"),
         project=labels.get(f"{_LABEL}project", ""),
         service=labels.get(f"{_LABEL}service", ""),
         files=tuple(filter(None, labels.get(f"{_LABEL}project.config_files", "").split(","))),
-        is_running=shown["State"]["Running"],
+        folder=labels.get(f"{_LABEL}project.working_dir", ""),
+        is_running=state["Running"],
+        has_run=has_run,
+        error=state["Error"],
+        dns=tuple(config.get("Dns") or ()),
+        dns_search=tuple(config.get("DnsSearch") or ()),
         networks=frozenset(shown["NetworkSettings"]["Networks"] or ()),
         environment=dict(each.partition("=")[::2] for each in shown["Config"]["Env"] or ()),
-        has_anonymous_volumes=any(
-            re.fullmatch(r"[0-9a-f]{64}", each.get("Name", "")) for each in shown["Mounts"]
-        ),
+        is_holder=bool(anonymous),
     )
 
 

@@ -49,7 +49,7 @@ def find(files: Sequence[Path], env_files: Sequence[Path], environment: Mapping[
     """Return the sources for Compose's options `--file` and `--env-file`. Raises Invalid."""
     variables = dict(environment)
     for file in env_files:
-        variables = with_env_file(str(file), text_of(file), variables, fixed=environment)
+        variables = with_env_file(str(file), env_text_of(file), variables, fixed=environment)
     if not files:
         variables = variables if env_files else _with_dot_env(Path(), variables)
         named = variables.get("COMPOSE_FILE", "").split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")
@@ -59,7 +59,7 @@ def find(files: Sequence[Path], env_files: Sequence[Path], environment: Mapping[
     return ComposeSources(tuple(files), Path(os.path.abspath(folder)), variables)
 
 
-def text_of(file: Path) -> str:
+def text_of(file: Path, *, is_strict: bool = True) -> str:
     """Return the text of a file, or of standard input. Raises Invalid."""
     try:
         if file != STANDARD_INPUT:
@@ -72,24 +72,37 @@ def text_of(file: Path) -> str:
         return decoded(content)
     except OSError as error:
         raise Invalid(f"{file} can't be read: {error.strerror}") from None
-    except UnicodeDecodeError:
+    except UnicodeDecodeError as error:
+        if not is_strict:
+            return error.object.decode(errors="surrogateescape")
         raise Invalid(f"{file} is no text", "save it as UTF-8") from None
+
+
+def env_text_of(file: Path) -> str:
+    """As `text_of`. Compose takes any bytes in an env file."""
+    return text_of(file, is_strict=False)
 
 
 def _with_dot_env(folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
     file = folder / ".env"
-    return with_env_file(str(file), text_of(file) if os.path.isfile(file) else "", variables, fixed=variables)
+    return with_env_file(
+        str(file), env_text_of(file) if os.path.isfile(file) else "", variables, fixed=variables
+    )
+
+
+def files_in(folder: Path) -> list[Path]:
+    """Return the files that Compose finds in a folder by itself."""
+    main, overrides = (
+        [folder / name for name in names if os.path.exists(folder / name)] for names in (_NAMES, _OVERRIDES)
+    )
+    return main and [main[0], *overrides[:1]]
 
 
 def _default_files() -> list[Path]:
     """Return the file of this folder or of the nearest one above it, and its override file."""
     for folder in (Path(), *Path.cwd().parents):
-        main, overrides = (
-            [folder / name for name in names if os.path.exists(folder / name)]
-            for names in (_NAMES, _OVERRIDES)
-        )
-        if main:
-            return [main[0], *overrides[:1]]
+        if files := files_in(folder):
+            return files
     raise Invalid("there is no compose.yaml in this folder or above it", "name the project's files by -f")
 
 

@@ -1,49 +1,42 @@
 """The checks that run before a move stops anything. Each raises Invalid with the remedy."""
 
 import os
-import secrets
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
-from ipaddress import ip_network
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
-from plait.compose.client import Config, Container, Network, Service, docker
-from plait.frontends.engines import labels, options
-from plait.frontends.engines.provisioning import CHOSEN_V4
+from msgspec.structs import replace
+
+from plait.compose.client import Config, Container, exposed_ports
+from plait.compose.folder import ProjectFolder, is_override
+from plait.frontends.docker.protocol import interface_prefix
+from plait.frontends.engines import labels
 from plait.intent import Intent, NotFound
-from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
-from plait.model.docker import OVERRIDE_FILE
-from plait.model.host_uplink import DEVICE, EVERY_ADDRESS, version_of
-from plait.net.firewall import listing, moves
-from plait.net.firewall.matches import STRANGER, Packet, Unnamed
-from plait.net.host_uplink import link
-
-_POOLS = {4: Unnamed(str(CHOSEN_V4[0])), 6: Unnamed("fd00::/8")}
-"""The prefixes from which Plait chooses subnets."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterFacts:
-    """`hosts`: by service, the hosts that run it in the project's networks on Plait."""
-
-    hosts: Mapping[str, set[str]]
-    has_host_uplink: bool
-
-
-def check_split(config: Config, here: Collection[str]) -> None:
-    """Refuse unknown services, and a split between services that work only on one host."""
-    for name in here:
+def check_names(config: Config, named: Iterable[str]) -> None:
+    """Refuse unknown services."""
+    for name in named:
         if name not in config.services:
             raise Invalid(
                 f"project {config.name!r} has no service {name!r}",
                 f"choose from {', '.join(config.services)}",
             )
+
+
+def check_split(config: Config, here: Collection[str]) -> None:
+    """Refuse a split between services that work only on one host."""
     for name, service in config.services.items():
         modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
         ties = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
         ties += [("volumes_from", each.partition(":")[0]) for each in service.volumes_from]
         ties += [("links", each.partition(":")[0]) for each in service.links]
+        contexts = (service.build or {}).get("additional_contexts", {}).values()
+        ties += [
+            ("additional_contexts", each.partition(":")[2])
+            for each in contexts
+            if each.startswith("service:")
+        ]
         for key, other in ties:
             if name in here and other in config.services and other not in here:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
@@ -58,12 +51,36 @@ def split_volumes(config: Config, here: Collection[str]) -> Iterator[str]:
             yield f"{users[True]!r} and {users[False]!r} no longer share {source}: each host has its own"
 
 
-def check_files(files: Iterable[Path], own: Iterable[Container]) -> None:
-    """Refuse to recreate containers without a file that they were created from."""
-    known = {os.path.realpath(each) for each in files}
+def split_addresses(config: Config, here: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each service in the host's network that loses the fixed addresses of others."""
+    fixed = [
+        name
+        for name, service in config.services.items()
+        if any({"ipv4_address", "ipv6_address"} & {*(end or ())} for end in service.networks.values())
+    ]
+    for name in (name for name, service in config.services.items() if service.network_mode == "host"):
+        if apart := ", ".join(other for other in fixed if (other in here) != (name in here)):
+            yield f"{name!r} has network_mode host, so it can't reach {apart} on another host"
+
+
+def check_files(folder: ProjectFolder, project: str, containers: Sequence[Container]) -> None:
+    """Refuse a forgotten `--project-name` or `--file`. A fresh folder has its own copy of each file."""
+    known = {os.path.realpath(each) for each in folder.files}
+    own = [each for each in containers if each.project == project]
+    for other in () if own or folder.project_name else containers:
+        if known <= {*map(os.path.realpath, other.files)}:
+            raise Invalid(
+                f"these files run as project {other.project!r}",
+                f"add '--project-name {other.project}', or '--project-name {project}' for a second copy",
+            )
     for container in own:
         for file in map(Path, container.files):
-            if file.name != OVERRIDE_FILE and os.path.exists(file) and os.path.realpath(file) not in known:
+            copy = folder.files[0].parent / os.path.relpath(file, container.folder or file.parent)
+            if (
+                copy.exists()
+                and not is_override(copy)
+                and known.isdisjoint(map(os.path.realpath, (file, copy)))
+            ):
                 raise Invalid(
                     f"container {container.name} was created from {file}",
                     "name all its files by -f, or run 'docker compose up -d --force-recreate' first",
@@ -92,108 +109,36 @@ def check_strangers(networks: Collection[str], others: Iterable[Container]) -> N
             )
 
 
-def check_firewall(config: Config, replaced: Collection[str]) -> Iterator[str]:
-    """Refuse a move that may open what the host's firewall closes; warn of what it closes in addition."""
-    tables = listing.read() if replaced else []
-    for table in (each for each in tables if each.error):
-        problem = f"the rules of {table.tool} can't be read, so the move may open ports that they close"
-        remedy = f"install or repair {table.tool}" if os.geteuid() == 0 else "run the move as root"
-        yield f"{problem}: {remedy} to have them checked"
-    for key, network in ((key, each) for key, each in config.networks.items() if each.name in replaced):
-        for subnet in _subnets(network):
-            for difference in moves.differences(tables, subnet):
-                if difference.opens:
-                    raise Invalid(*_explained(difference, network, subnet))
-                yield ": ".join(_explained(difference, network, subnet))
-            services = (each for each in config.services.values() if key in each.networks)
-            for packet in _published(services, version_of(subnet.prefix)):
-                if (rule := moves.closes_only_proxy(tables, packet)) is not None:
-                    port = f"{packet.original_port}/{packet.protocol}"
-                    raise Invalid(
-                        f"firewall rule '{rule}' would miss IPv{packet.version} clients of port {port}",
-                        "close it in a forward chain, too, or publish it at one address",
-                    )
-
-
-def _subnets(network: Network) -> Iterator[moves.Subnet]:
-    """Yield the subnets that a network has on Docker's bridge."""
-    bridge = '{{or (index .Options "com.docker.network.bridge.name") (printf "br-%.12s" .Id)}}'
-    form = f"--format={bridge}{{{{range .IPAM.Config}}}} {{{{.Subnet}}}}{{{{end}}}}"
-    device, *prefixes = docker("network", "inspect", form, network.name).split()
-    kept = {pool.get("subnet") for pool in network.ipam.config}
-    for prefix in prefixes:
-        after = prefix if prefix in kept else _POOLS[version_of(prefix)]
-        yield moves.Subnet(device, str(ip_network(prefix, strict=False)), after, network.internal)
-
-
-def _published(services: Iterable[Service], version: int) -> Iterator[Packet]:
-    """Yield a stranger's packet to each port that is published at all addresses."""
-    device = link.internet_devices().get(version)
-    for port in (port for service in services for port in service.ports):
-        number = str(port.get("published", "")).partition("-")[0]
-        if number.isdecimal() and port.get("host_ip", "") in ("", EVERY_ADDRESS[version]):
-            packet = Packet(
-                port.get("protocol", "tcp"), port.get("target"), device, STRANGER[version], version
-            )
-            yield replace(packet, original_port=int(number))
-
-
-def _explained(difference: moves.Difference, network: Network, subnet: moves.Subnet) -> tuple[str, str]:
-    """Return the problem and its remedy."""
-    verb = "would miss" if difference.is_before else "would newly apply to"
-    problem = f"firewall rule '{difference.rule}' {verb} network {network.name}"
-    if difference.is_for_device:
-        return problem, f"give the device {DEVICE} the same rules as {subnet.bridge}"
-    pool = _POOLS[version_of(subnet.prefix)].prefix
-    other = f"add the same rule for {pool}" if difference.is_before else f"exempt {pool} from the rule"
-    return problem, f"keep {subnet.prefix} by the network's ipam.config, or {other}"
-
-
-async def check_cluster(config: Config, intent: Intent) -> ClusterFacts:
-    """Refuse labels that would cut a container off. Raises StoreError, too."""
-    hosts: dict[str, set[str]] = {name: set() for name in config.services}
-    for key, network in config.networks.items():
-        if network.driver != "plait":
+async def check_labels(config: Config, networks: Collection[str], intent: Intent) -> list[str]:
+    """Refuse labels that the agent would refuse in these networks of Docker's, and return its warnings."""
+    warnings: list[str] = []
+    for name, service in config.services.items():
+        ends = [end or {} for key, end in service.networks.items() if config.networks[key].name in networks]
+        if not ends and not service.network_mode.startswith("service:"):
             continue
-        wanted = options.read(network.driver_opts)
-        project = Intent(intent.store, project=wanted.project)
+        given = {key: value.replace("$$", "$") for key, value in service.labels.items()}
         try:
-            ports = await project.ports.list(network=wanted.network)
-        except NotFound:
-            ports = []
-        for name in (name for name, service in config.services.items() if key in service.networks):
-            hosts[name] |= {
-                port.host for port in ports if port.host and port.workload == f"{config.name}/{name}"
-            }
-            try:
-                for group in labels.read(config.services[name].labels).groups:
-                    await project.groups.get(group)
-            except (Invalid, NotFound) as error:
-                raise Invalid(f"service {name!r}: {error}") from None
-    return ClusterFacts(hosts, await find_host_uplink(intent.store) is not None)
+            settings = labels.read(given)
+            for group in settings.groups:
+                await intent.groups.get(group)
+            _check_features(config, name, settings)
+        except (Invalid, NotFound) as error:
+            raise Invalid(f"service {name!r}: {error}") from None
+        findings = [*labels.without_effect(given), *labels.warnings(settings)]
+        findings += (
+            f"Docker may number interface {interface!r} anew: choose a name that ends in 0"
+            for interface in filter(None, (end.get("interface_name") for end in ends))
+            if interface != f"{interface_prefix(interface)}0"
+        )
+        warnings += (f"service {name!r}: {finding}" for finding in findings)
+    return warnings
 
 
-def try_network(network: Network) -> None:
-    """Create and remove a network under another name in Docker, so that the driver itself judges it."""
-    name = f"plait-trial-{secrets.token_hex(4)}"
-    switches = {
-        "--internal": network.internal,
-        "--ipv6": network.enable_ipv6,
-        "--ipv4=false": not network.enable_ipv4,
-    }
-    flags = [
-        *(flag for flag, is_set in switches.items() if is_set),
-        *(f"--opt={key}={value}" for key, value in network.driver_opts.items()),
-        *(
-            f"--{key}={pool[key]}"
-            for pool in network.ipam.config
-            for key in ("subnet", "gateway")
-            if key in pool
-        ),
-    ]
-    try:
-        docker("network", "create", "--driver=plait", "--ipam-driver=plait", *flags, name)
-    except Invalid as error:
-        remedy = ": start the agent with its option docker" if '"plait" not found' in str(error) else ""
-        raise Invalid(f"network {network.name} can't be created on Plait: {error}{remedy}") from None
-    docker("network", "rm", name)
+def _check_features(config: Config, name: str, settings: labels.ContainerSettings) -> None:
+    service = config.services[name]
+    for label, text in settings.of_features:
+        ports = [*exposed_ports(config.image_of(name)), *service.expose]
+        ports += (f"{port.get('target')}/{port.get('protocol', 'tcp')}" for port in service.ports)
+        numbers = (str(port).removesuffix("/tcp") for port in ports)
+        exposed = tuple(sorted({int(number) for number in numbers if number.isdecimal()}))
+        labels.feature_label(label).check(text, replace(settings, exposed=exposed))

@@ -1,15 +1,15 @@
-"""The override file that moves a Compose project from Docker's bridges to Plait."""
+"""Override files: one that gives a project's networks to Plait, and one with the services of a host."""
 
-import hashlib
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
+from plait.compose.client import Config, Container, Service
 from plait.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
 from plait.frontends.engines.options import read as read_options
-from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.docker import plait_name
 from plait.model.host_address import RESOLVERS, any_resolver
 
 _DRIVER = "plait"
@@ -20,32 +20,10 @@ _REFUSED_POOL_KEYS = {
     "ip_range": "remove it, and keep fixed addresses free with 'plait subnet set --pool'",
     "aux_addresses": "remove them, and reserve each with 'plait port create --address'",
 }
-_PARKED = (
-    "init: true",
-    "entrypoint: [/this-service-runs-on-another-host]",
-    'restart: "no"',
-    "network_mode: none",
-    *(f"{key}: {RESET} null" for key in ("networks", "ports", "links", "depends_on")),
-)
-"""Containers that only hold anonymous volumes. If a command starts one, Docker's init ends at once."""
-_LONGEST_STEM = 54
 _PLAIN = re.compile(
     r"(?!(?i:y|n|yes|no|on|off|true|false|null)\Z)[A-Za-z][A-Za-z0-9_.-]*|\d+(\.\d+){3}", re.ASCII
 )
 """Texts that every YAML reads as texts without quotes."""
-
-
-@dataclass(frozen=True, slots=True)
-class HostFacts:
-    """`holders`: by service, the number of its containers here, if they have anonymous volumes.
-
-    `dns_search` and `dns_options`: those of containers that have none of their own. `zone`: Plait's in DNS.
-    """
-
-    holders: Mapping[str, int] = field(default_factory=dict)
-    dns_search: Sequence[str] = ()
-    dns_options: Sequence[str] = ()
-    zone: str = "plait.internal"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +35,8 @@ class OverrideFile:
     refusals: tuple[str, ...]
 
 
-def override_of(
-    project: ComposeProject, here: Collection[str] | None = None, host: HostFacts | None = None
-) -> OverrideFile:
-    """Return the override file. Raises Invalid if no network can be moved.
-
-    With `here`, it is the file of one host: only these services run, and need no resolver in daemon.json.
-    """
+def override_of(project: ComposeProject) -> OverrideFile:
+    """Return the file for the networks. Raises Invalid if none can be moved."""
     stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
     moved = {key: network for key, network in project.networks.items() if key not in stays}
     remarks = [f"network {key!r} stays as it is, because {reason}" for key, reason in stays.items()]
@@ -76,7 +49,7 @@ def override_of(
         if _BRIDGE_NAME in network.options
     ]
     networks = [line for key, network in moved.items() for line in _network_lines(key, network)]
-    services = list(_service_lines(project, moved, here, host or HostFacts()))
+    services = list(_service_lines(project, moved))
     refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
     return OverrideFile(
         ("networks:", *networks, *(["services:", *services] if services else [])),
@@ -85,18 +58,9 @@ def override_of(
     )
 
 
-def plait_name(docker_name: str) -> str:
-    """Return a network's name in Plait: that in Docker, or else its beginning and a digest of it."""
-    if checks.is_name(docker_name):
-        return docker_name
-    stem = re.sub(r"[^A-Za-z0-9_.-]", "-", docker_name).lstrip("_.-")[:_LONGEST_STEM]
-    digest = hashlib.sha256(docker_name.encode(errors="backslashreplace")).hexdigest()[:8]
-    return f"{stem}-{digest}" if stem else digest
-
-
 def _obstacle(network: ComposeNetwork) -> str | None:
     if network.is_external:
-        return "it is external: create it by 'docker network create -d plait --ipam-driver plait'"
+        return "it is external: 'plait docker adopt' adopts it"
     if network.driver not in ("", "bridge", _DRIVER):
         return f"it has the driver {network.driver!r}"
     if network.ipam_driver not in ("", "default", _DRIVER):
@@ -126,41 +90,57 @@ def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
     yield f"    ipam: {{driver: {_DRIVER}}}"
 
 
-def _service_lines(
-    project: ComposeProject,
-    moved: Mapping[str, ComposeNetwork],
-    here: Collection[str] | None,
-    host: HostFacts,
-) -> Iterator[str]:
+def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork]) -> Iterator[str]:
     for key, service in project.services.items():
-        lines = []
         networks = [moved[each] for each in service.networks if each in moved]
         # A service's own DNS servers replace Docker's, and know no container of another host.
-        if networks and (any(service.dns.values()) if here is None else key in here):
+        if networks and any(service.dns.values()):
             ours = any_resolver(version=4 if any(each.has_ipv4 for each in networks) else 6)
             own = (written for written, address in service.dns.items() if address not in RESOLVERS)
-            lines.append(f"dns: {OVERRIDE} [{', '.join(map(_scalar, (ours, *own)))}]")
-            # With ndots, Docker forwards no name without a dot.
-            if any(each.startswith("ndots:") for each in service.dns_options or host.dns_options):
-                search = (
-                    each for each in service.dns_search or host.dns_search if each not in (".", host.zone)
-                )
-                lines.append(f"dns_search: {OVERRIDE} [{', '.join(map(_scalar, (host.zone, *search)))}]")
-        if here is not None and key not in here:
-            lines += _elsewhere(host.holders.get(key, 0))
-        elif here is not None and (remote := [each for each in service.depends_on if each not in here]):
-            lines.append(f"depends_on: {{{', '.join(f'{_scalar(each)}: {RESET} null' for each in remote)}}}")
-        if lines:
             yield f"  {_scalar(key)}:"
-            yield from (f"    {line}" for line in lines)
+            yield f"    {_list_line('dns', ours, *own)}"
 
 
-def _elsewhere(holders: int) -> Iterator[str]:
-    """The profile keeps the image of another host's service away. The rest holds if a command names it."""
+def host_lines(config: Config, here: Collection[str], containers: Sequence[Container] = ()) -> list[str]:
+    """Return the file with which Compose starts only these services. `containers`: the project's, here."""
+    lines = []
+    for name, service in config.services.items():
+        own = [each for each in containers if each.service == name]
+        fields = list(_resolver_lines(service, own) if name in here else _elsewhere(own))
+        local = {other: how for other, how in service.depends_on.items() if other in here}
+        if local != service.depends_on:
+            # Before Compose 2.29, `!reset` of one key misses the items of a list.
+            fields.append(
+                f"depends_on: {OVERRIDE} {json.dumps(local)}" if local else f"depends_on: {RESET} null"
+            )
+        if fields:
+            lines += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields))
+    return ["services:", *lines] if lines else []
+
+
+def has_added_resolver(service: Service, container: Container) -> bool:
+    """Whether the move of an earlier release has given a container Plait's resolver."""
+    return any(first in RESOLVERS and first not in service.dns for first in container.dns[:1])
+
+
+def _resolver_lines(service: Service, containers: Sequence[Container]) -> Iterator[str]:
+    """Keep the settings of that move, because Compose would recreate a database without them."""
+    for container in [each for each in containers if has_added_resolver(service, each)][:1]:
+        yield _list_line("dns", container.dns[0], *service.dns)
+        if container.dns_search and service.dns_search in ((), container.dns_search[1:]):
+            yield _list_line("dns_search", *container.dns_search)
+
+
+def _elsewhere(containers: Sequence[Container]) -> Iterator[str]:
+    """The profile keeps the image of another host's service away. The scale holds if a command names it."""
+    holders = sum(each.is_holder for each in containers)
     yield f"profiles: {OVERRIDE} [plait-elsewhere]"
     yield f"scale: {holders}"
     yield f"deploy: {OVERRIDE} {{replicas: {holders}}}"
-    yield from _PARKED if holders else ()
+
+
+def _list_line(key: str, *items: str) -> str:
+    return f"{key}: {OVERRIDE} [{', '.join(map(_scalar, items))}]"
 
 
 def _scalar(text: str) -> str:

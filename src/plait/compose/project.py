@@ -46,9 +46,6 @@ class ComposeService:
 
     networks: tuple[str, ...]
     dns: Mapping[str, str]
-    depends_on: tuple[str, ...] = ()
-    dns_search: tuple[str, ...] = ()
-    dns_options: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

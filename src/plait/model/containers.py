@@ -39,6 +39,12 @@ def _names(port: Port) -> set[str]:
     return {own, port.workload or own, port.name if port.name in port.aliases[:1] else own}
 
 
+def listed_name(port: Port) -> str:
+    """Return a port's name; CONTAINER@HOST if a namesake on another host has left it the provisional one."""
+    is_provisional = port.name.startswith("docker-") and port.container_name not in (None, port.name)
+    return f"{port.container_name}@{port.host}" if is_provisional else port.name
+
+
 def names_container(name: str, port: Port) -> bool:
     """Whether a name is that of a port's container, or of the container's service."""
     return name in _names(port)

@@ -1,38 +1,21 @@
 """`plait docker move`, with Dockers whose daemon.json does not have Plait's resolver."""
 
 import json
-import os
 import shutil
-import subprocess
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab.host_uplink.edge import rules
+from tests.lab.reference.folders import NOTES, SERVER, Folder
 from tests.lab.reference.images import EXAMPLE
 from tests.lab.reference.judge import observe
 from tests.lab.reference.shop import PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
 
-from plait.lab.engine import COMPOSE
 from plait.lab.host import plait_command
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
-
-PROGRAM = Path(os.environ.get("PLAIT_COMPOSE", COMPOSE))
-SERVER = "image: lab, command: [httpd, -f], stop_signal: SIGKILL, restart: always"
-NOTES = {
-    "compose.yaml": f"""\
-include: [db.yaml]
-services:
-  app: {{{SERVER}, depends_on: [db], env_file: .env, environment: {{KEY: "${{KEY:-a$$b}}"}}}}
-  sidecar: {{image: lab, command: [sleep, "999"], stop_signal: SIGKILL, network_mode: "service:app"}}
-  debug: {{{SERVER}, profiles: [debug]}}
-""",
-    "db.yaml": f"services: {{db: {{{SERVER}, volumes: [/data]}}}}",
-    "compose.override.yaml": "services: {app: {hostname: overridden}}",
-    ".env": "# Mine\r\nA=b",
-}
 
 
 @pytest.fixture(scope="module")
@@ -46,76 +29,17 @@ def lab(servers):
     return servers.lab
 
 
-class Folder:
-    """A project's folder on one host, in which a user types commands."""
-
-    def __init__(self, engine, path: Path) -> None:
-        self.engine, self.path = engine, path
-        # Docker's client finds its plugin here before any of this machine.
-        plugin = path.parent / "cli-plugins/docker-compose"
-        plugin.parent.mkdir(parents=True)
-        plugin.symlink_to(PROGRAM)
-        path.mkdir()
-
-    def start(self, *command: str, **variables: str) -> subprocess.Popen:
-        host = self.engine.host
-        return subprocess.Popen(
-            ["ip", "netns", "exec", host.namespace, *command],
-            cwd=self.path,
-            env={**os.environ, **host.env, "DOCKER_CONFIG": str(self.path.parent), **variables},
-            text=True,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-        )
-
-    def run(self, *command: str, code: int = 0, **variables: str) -> str:
-        with self.start(*command, **variables) as process:
-            output = process.communicate()[0]
-        assert process.returncode == code, output
-        return output
-
-    def move(self, *arguments: str, **more) -> str:
-        output = self.run(plait_command(), "docker", "move", *arguments, **more)
-        print(f"{self.engine.host.name}# plait docker move", *arguments, f"\n{output}")
-        return output
-
-    def compose(self, *arguments: str) -> str:
-        return self.run("docker", "compose", *arguments)
-
-    def write(self, files: dict[str, str]) -> None:
-        for name, text in files.items():
-            (self.path / name).write_text(text)
-
-    def files(self) -> dict[str, str]:
-        return {each.name: each.read_bytes().decode() for each in self.path.iterdir() if each.is_file()}
-
-    def running(self) -> dict[str, str]:
-        """Return the time at which each running service has started."""
-        ids = [each["Id"] for each in self.engine.ask("GET", "/containers/json")]
-        shown = [self.engine.ask("GET", f"/containers/{id}/json") for id in ids]
-        return {each["Name"].split("-")[1]: each["State"]["StartedAt"] for each in shown}
-
-    def drivers(self) -> set[str]:
-        return set(
-            self.engine.docker("network", "ls", "--filter=type=custom", "--format={{.Driver}}").split()
-        )
-
-    def has_slipped(self) -> bool:
-        status = self.run("sh", "-c", f"{plait_command()} status || true")
-        return "was started without compose.plait.yaml" in " ".join(status.split())
-
-    def note(self) -> str:
-        """Return the note in the database's anonymous volume, as the application reads it."""
-        return self.engine.docker("exec", "notes-app-1", "wget", "-qO-", "http://db/data/note")
-
-
 @pytest.fixture
 def folders(servers, tmp_path):
     yield [Folder(engine, tmp_path / name / "notes") for name, engine in servers.engines.items()]
     for engine in servers.engines.values():
         if ids := engine.docker("ps", "-aq").split():
             engine.docker("rm", "-fv", *ids)
+        servers.plait("docker", "adopt", "--undo", "--all", host=engine.host.name)
         engine.docker("network", "prune", "-f")
+        engine.docker("volume", "rm", "-f", "shop_orders")
+    for name in servers.plait("application", "list", "-q").split():
+        servers.plait("application", "delete", name)
 
 
 @pytest.fixture
@@ -137,47 +61,94 @@ def test_the_shop_is_split_and_moved_back_with_one_command_on_each_host(servers,
     h1.compose("up", "--wait")
     on_the_bridge, files = observe(together), h1.files()
 
+    before = h1.running()
     h1.move("web", "db", "cache")
     h2.move("api", "worker")
+    assert h1.running() == {name: before[name] for name in ("web", "db", "cache")}
 
     def is_healthy():
         states = (spread.inspect(name)["State"] for name in ("web", "api"))
         return all(each["Health"]["Status"] == "healthy" for each in states)
 
     wait_until(is_healthy, "the shop is healthy", timeout_s=120, every_s=1)
-    # nginx ends until it can resolve the API's name.
-    assert observe(spread) | {"restarts of web": 0} == on_the_bridge
+    assert observe(spread) == on_the_bridge
     for folder in folders:
         before = folder.running()
         folder.compose("up", "-d")
-        assert (folder.running(), folder.drivers()) == (before, {"plait"})
+        # This Compose recreates nginx once, because it has lost its dependency.
+        assert (folder.running() | {"web": ""}, folder.drivers()) == (before | {"web": ""}, {"plait"})
         assert {SPREAD[name] for name in before} == {folder.engine.host.name}
     assert servers.plait("why", "shop/api", "shop/db", "--port=5432", host="h2").startswith("passes")
 
-    assert "another host has the data of db" in h2.move("--undo")
+    assert "are not placed here: db" in h2.move("--undo")
     h1.move("--undo")
     assert (h1.files(), h1.drivers(), h2.files(), h2.running()) == (files, {"bridge"}, files, {})
-    wait_until(
-        lambda: together.inspect("web")["State"]["Health"]["Status"] == "healthy", "nginx runs", timeout_s=60
-    )
+    wait_until(lambda: together.request("/api/health").status == 200, "the API runs", timeout_s=60, every_s=1)
     assert together.buy("milk")["id"] == 3
 
 
-def test_a_project_keeps_its_files_its_volumes_and_its_stopped_containers(notes):
+def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_request(servers, folders):
+    h1, h2 = folders
+    shop = Shop(servers, driver="bridge")
+
+    def check_out(version, migration="SELECT 1"):
+        for folder in folders:
+            shutil.rmtree(folder.path)
+            shutil.copytree(EXAMPLE, folder.path)
+            folder.write(
+                {
+                    ".env": f"PAYMENT_URL=http://{PAYMENT_NAME}/\n",
+                    "compose.override.yaml": "services: {api: {labels: {plait.service: 'api:8000'}}}",
+                    "app/Dockerfile": "FROM shop-base\nCOPY . /app/\n",
+                    f"app/migrations/{version}.sql": migration,
+                }
+            )
+
+    def deploy(code):
+        with ThreadPoolExecutor() as pool:
+            jobs = [
+                pool.submit(folder.run, "./deploy.sh", code=code, DOCKER_BUILDKIT="0") for folder in folders
+            ]
+            while not all(job.done() for job in jobs):
+                assert shop.buy("tea")["state"] == "paid"
+        print(*(job.result() for job in jobs))
+        return [folder.running() for folder in folders]
+
+    check_out(1)
+    for folder in folders:
+        folder.engine.docker("tag", "shop-api", "shop-base")
+    h1.move("web", "db", "cache", "api")
+    h2.move("api", "worker")
+    h1.compose("up", "--wait")
+    first = [folder.running() for folder in folders]
+    check_out(2)
+    second = deploy(0)
+    changed = [
+        {name for name, _ in old.items() ^ new.items()} for old, new in zip(first, second, strict=True)
+    ]
+    assert changed == [{"api"}, {"api", "worker"}]
+    check_out(3, "DROP TABLE absent")
+    assert deploy(1) == second
+    assert 'table "absent" does not exist' in h2.run("docker", "logs", "shop-migrate")
+
+
+def test_the_first_move_changes_no_container_and_the_next_one_deploys(notes):
     notes.compose("up", "-d", "debug")
-    notes.compose("stop", "debug")
-    notes.move()
+    notes.compose("stop", "debug", "sidecar")
     before = notes.running()
-    assert (set(before), notes.drivers(), notes.note()) == ({"app", "db", "sidecar"}, {"plait"}, "kept")
-    assert notes.engine.docker("exec", "notes-app-1", "hostname") == "overridden"
+    notes.move(KEY="other")
+    assert (notes.running(), notes.drivers(), notes.note()) == (before, {"plait"}, "kept")
+    assert notes.files()[".env"] == NOTES[".env"]
     notes.move()
-    notes.compose("up", "-d")
-    assert notes.running() == before
+    assert notes.running().items() > before.items()
+    notes.move(KEY="other")
+    assert "KEY=other" in notes.engine.docker("inspect", "notes-app-1")
+    assert notes.running()["db"] == before["db"]
     assert "belongs to project 'notes'" in notes.move("--project-name=staging", code=1)
-    assert "another value of KEY" in notes.move("--undo", code=1, KEY="other")
     notes.move("--undo")
     assert (notes.files(), notes.drivers(), notes.note()) == (NOTES, {"bridge"}, "kept")
     notes.engine.docker("start", "notes-debug-1")
+    assert notes.placement() == {}
     assert "is not moved" in notes.move("--undo", code=1)
 
 
@@ -195,30 +166,61 @@ def test_the_second_host_starts_no_second_database(notes, folders):
     assert (set(h2.running()), h2.drivers(), h2.note()) == ({"app"}, {"plait"}, "kept")
 
 
-def test_a_user_of_f_is_told_the_command_and_a_slip_is_mended_by_the_next_move(notes):
+def test_no_deployment_tool_starts_a_second_database(notes, folders):
+    h2 = folders[1]
+    notes.move("db")
     files = "--file=compose.yaml", "--file=compose.override.yaml"
-    told = notes.move(*files, "app", "db").partition("from now on, run: ")[2].splitlines()[0]
-    before = notes.running()
-    notes.run("sh", "-c", told)
-    notes.compose(*files, "--file=compose.plait.yaml", "up", "-d")
-    assert (notes.running(), notes.drivers()) == (before, {"plait"})
-    assert not notes.has_slipped()
-    notes.compose(*files, "up", "-d")
-    wait_until(notes.has_slipped, "the status names the containers", timeout_s=60, every_s=1)
-    notes.move()
-    wait_until(lambda: not notes.has_slipped(), "the status is clean", timeout_s=60, every_s=1)
-    assert (set(notes.running()), notes.drivers(), notes.note()) == ({"app", "db"}, {"plait"}, "kept")
+    told = h2.move(*files, "app", "sidecar").partition("from now on, run: ")[2].splitlines()[0]
+    before = h2.running()
+    h2.run("sh", "-c", told)
+    assert h2.running() == before
+    h2.write({".env": "A=b"})
+    calls = (
+        "docker compose up -d",
+        f"cd / && docker compose --project-directory {h2.path} up -d",
+        "docker compose -p notes -f compose.yaml --env-file .env up -d --force-recreate --remove-orphans",
+        "docker compose -f compose.yaml down && docker compose -f compose.yaml up -d",
+        "docker start notes-db-1",
+    )
+    for call in calls:
+        assert "service notes/db belongs to h1, not to h2" in h2.run("sh", "-c", call, code=1)
+        assert ("db" in h2.running(), h2.drivers()) == (False, {"plait"})
+    assert "copy" not in h2.move()
+    assert (set(h2.running()), h2.note()) == ({"app", "sidecar"}, "kept")
+    assert "kept" in notes.compose("run", "--rm", "-T", "app", "wget", "-qO-", "http://db/data/note")
 
 
-def test_a_service_that_returns_to_its_host_finds_its_anonymous_volume(notes):
+def test_two_hosts_deploy_a_new_project_at_once_and_add_and_move_a_service(servers, folders):
+    h2 = folders[1]
+    for folder in folders:
+        folder.write(NOTES)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda folder, names: folder.move(*names), folders, (["db"], ["app", "sidecar"])))
+    assert h2.engine.docker("exec", "notes-app-1", "wget", "-qO-", "http://db/") == "it works"
+    for folder in folders:
+        folder.write({"compose.override.yaml": f"services: {{mailer: {{{SERVER}, volumes: [/spool]}}}}"})
+    assert "'plait docker move --add mailer'" in h2.move()
+    assert any("'mailer' has no host, and runs nowhere" in problem for problem in servers.problems())
+    h2.move("--add", "mailer")
+    assert set(before := h2.running()) == {"app", "sidecar", "mailer"}
+    assert "has the data of mailer, but not that of db" in h2.move("--undo", code=1)
+    assert h2.running() == before
+    servers.plait("application", "place", "notes", "mailer", "h1")
+    for folder in folders:
+        folder.move()
+    assert [set(folder.running()) for folder in folders] == [{"db", "mailer"}, {"app", "sidecar"}]
+    servers.wait_until_well()
+
+
+def test_a_service_that_returns_to_its_host_finds_its_anonymous_volume(servers, notes):
     assert "the data of service 'db' stays on this host" in notes.move("app")
-    assert set(notes.running()) == {"app"}
-    notes.compose("up", "-d", "--remove-orphans", "app", "db")
-    assert notes.engine.docker("wait", "notes-db-1") != "0"
+    servers.plait("application", "place", "notes", "db", "h2")
+    notes.compose("up", "-d", "--remove-orphans", "app", "db", code=1)
     notes.move()
     assert set(notes.running()) == {"app"}
     notes.move("--all")
     assert notes.note() == "kept"
+    assert notes.engine.docker("inspect", "-f={{.HostConfig.RestartPolicy.Name}}", "notes-db-1") == "always"
 
 
 def test_containers_that_a_command_has_scaled_keep_their_anonymous_volumes(notes):
@@ -227,7 +229,6 @@ def test_containers_that_a_command_has_scaled_keep_their_anonymous_volumes(notes
     for arguments in ((), ("--undo",)):
         notes.move(*arguments)
         assert notes.engine.docker("exec", "notes-db-2", "cat", "/data/note") == "second"
-    wait_until(lambda: not notes.has_slipped(), "the move back is no slip", timeout_s=60, every_s=1)
 
 
 def test_a_service_with_ndots_finds_the_other_host_s(notes, folders):
@@ -251,41 +252,29 @@ def test_nothing_stops_when_the_move_is_refused(notes):
     refused("has no service 'ap'", "ap")
     refused("needs 'app' on its own host", "sidecar")
     refused("compose.override.yaml: name all its files", "-f", "compose.yaml")
-    refused("another value of KEY", KEY="other")
-    closing = "-d 172.16.0.0/12 -p tcp --dport 80 -j DROP"
-    with rules(host := notes.engine.host, "DOCKER-USER", closing):
-        refused("-j DROP' would miss network notes_default")
-        twin = closing.replace("172.16.0.0/12", "10.0.0.0/8 -m comment --comment Plait")
-        to_host = "-s 172.16.0.0/12 -j ACCEPT", "-p tcp --dport 7001 -j DROP"
-        with rules(host, "DOCKER-USER", twin), rules(host, "INPUT", *to_host):
-            assert "-j ACCEPT' would miss" in notes.move("--dry-run")
-    with rules(host, "INPUT", "-i br-+ -p tcp --dport 7001 -j DROP"):
+    with rules(notes.engine.host, "INPUT", "-i br-+ -p tcp --dport 7001 -j DROP"):
         refused("give the device plait-host the same rules as br-")
-    for says, network in {
-        "ip_range": {"ipam": {"config": [{"subnet": "10.9.0.0/24", "ip_range": "10.9.0.128/25"}]}},
-        "enable_icc": {"driver_opts": {"com.docker.network.bridge.enable_icc": "false"}},
-        "'absent'": {"driver_opts": {"plait.router": "absent"}},
+    for says, label in {
+        "'absent'": "plait.groups: absent",
+        "allow is empty": "plait.http: a.example, plait.http.allow: ''",
     }.items():
-        notes.write({"compose.override.yaml": json.dumps({"networks": {"default": network}})})
+        notes.write({"compose.override.yaml": f"services: {{app: {{labels: {{{label}}}}}}}"})
         refused(says)
-    notes.write({"compose.override.yaml": "services: {app: {labels: {plait.groups: absent}}}"})
-    refused("service 'app': ")
-    notes.write(NOTES)
-    notes.engine.docker("create", "--name=guest", "--network=notes_default", "lab")
-    refused("container guest is in network notes_default")
 
 
-def test_a_project_that_does_not_start_is_moved_back(notes):
-    notes.write({"compose.override.yaml": "services: {broken: {image: lab, command: [/absent]}}"})
-    files = notes.files()
-    assert "the project is as it was before" in notes.move(code=1)
-    assert (notes.files(), notes.drivers(), notes.note()) == (files, {"bridge"}, "kept")
-    assert set(notes.running()) == {"app", "db", "sidecar"}
+def test_a_failed_deployment_names_what_is_down_and_keeps_the_log(notes):
+    notes.move()
+    job = {"image": "lab", "command": ["sh", "-c", "echo no such table; exit 2"]}
+    app = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    notes.write({"compose.override.yaml": json.dumps({"services": {"migrate": job, "app": app}})})
+    assert "running here: db; not running: app, migrate, sidecar" in notes.move(code=1)
+    assert set(notes.running()) == {"db"}
+    assert "no such table" in notes.compose("logs", "migrate")
 
 
 def test_a_killed_move_is_finished_by_the_next(notes):
     with notes.start(plait_command(), "docker", "move") as process:
-        assert any(line.startswith("replace the networks") for line in process.stdout)
+        assert any(line.startswith("adopt network") for line in process.stdout)
         process.kill()
     notes.move()
     assert (notes.drivers(), notes.note()) == ({"plait"}, "kept")
@@ -297,6 +286,7 @@ def test_a_project_keeps_its_subnet_and_its_fixed_address(folders):
     h1 = folders[0]
     h1.write({"live.yaml": f"{{services: {{app: {service}}}, networks: {{default: {network}}}}}"})
     h1.compose("--file=live.yaml", "--project-name=live", "up", "-d")
+    assert "add '--project-name live'" in h1.move("--file=live.yaml", code=1)
     for arguments, driver in (
         (("--file=live.yaml", "--project-name=live"), "plait"),
         (("--undo",), "bridge"),

@@ -11,6 +11,7 @@ from tests.releases.running import restore_store
 
 from plait.intent import Intent
 from plait.model.applications import Application, ApplicationService, running_ports
+from plait.model.containers import ContainerIndex, listed_name
 from plait.model.entities import Port
 from plait.store.memory import MemoryStore
 
@@ -107,3 +108,9 @@ def test_a_container_of_compose_run_is_no_running_service() -> None:
     names = {"name": "shop-db-run-0123456789ab", "workload": "shop/db"}
     port = Port(id="p", network="n", mac="02:00:00:00:00:01", host="h2", **names)
     assert running_ports(shop, [port]) == {"db": []}
+
+
+def test_a_namesake_on_a_second_host_is_listed_by_a_name_that_commands_take() -> None:
+    names = {"name": "docker-e185193251e8", "aliases": ("pad-app-1",), "workload": "pad/app"}
+    port = Port(id="p", network="n", mac="02:00:00:00:00:01", host="h2", **names)
+    assert (listed_name(port), ContainerIndex([port]).ports(listed_name(port))) == ("pad-app-1@h2", [port])

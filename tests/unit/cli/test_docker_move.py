@@ -1,6 +1,8 @@
 """The files of `plait docker move`, with Compose as their judge. tests/lab/reference moves containers."""
 
+import asyncio
 import os
+import subprocess
 from pathlib import Path
 from random import Random
 
@@ -11,13 +13,14 @@ from tests.support.tiers import sized
 
 from plait.compose.client import Compose, find_compose
 from plait.compose.folder import ProjectFolder, Texts, find_folder
-from plait.compose.obstacles import split_volumes
-from plait.compose.override import override_of
+from plait.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
+from plait.compose.override import host_lines
+from plait.intent import Intent
 from plait.lab.engine import COMPOSE
 from plait.model.checks import Invalid
+from plait.store.memory import MemoryStore
 
-from .test_docker_override import ONE
-
+TWO = "services: {a: {image: lab}, b: {image: lab}}\n"
 PROGRAM = os.environ.get("PLAIT_COMPOSE", str(COMPOSE))
 pytestmark = pytest.mark.skipif(not COMPOSE.exists(), reason=f"{COMPOSE} is missing: make setup")
 
@@ -36,19 +39,19 @@ def write(files: dict[str, str]) -> None:
 def move(folder: ProjectFolder, here: list[str]) -> Compose:
     """Write the files, and return the plain command that the user types afterwards."""
     compose = Compose((PROGRAM,), folder.path)
-    project = compose.with_options(*folder.options()).config().as_project()
-    folder.write(folder.moved(project.name, override_of(project, here).lines, here))
+    project = compose.with_options(*folder.options()).config()
+    folder.write(folder.moved(project.name, host_lines(project, here), here))
     return compose
 
 
-NAMED = "name: ${A}\n" + ONE
+NAMED = "name: ${A}\n" + TWO
 
 
 @pytest.mark.parametrize(
     ("files", "named", "env_files"),
     [
-        ({"compose.yaml": ONE, "compose.override.yaml": "name: right"}, [], []),
-        ({"a $b.yaml": ONE, "c.yaml": "name: right"}, ["a $b.yaml", "c.yaml"], []),
+        ({"compose.yaml": TWO, "compose.override.yaml": "name: right"}, [], []),
+        ({"a $b.yaml": TWO, "c.yaml": "name: right"}, ["a $b.yaml", "c.yaml"], []),
         ({"sub/a.yaml": NAMED, "sub/.env": "A=right"}, ["sub/a.yaml"], []),
         ({"sub/a.yaml": NAMED, ".env": "A=right\nCOMPOSE_FILE=sub/a.yaml\nCOMPOSE_PATH_SEPARATOR=,"}, [], []),
         ({"compose.yaml": NAMED, "live.env": "A=right\n", ".env": "A=wrong"}, [], ["live.env"]),
@@ -57,9 +60,9 @@ NAMED = "name: ${A}\n" + ONE
 def test_compose_finds_the_moved_project_without_naming_files(files, named, env_files) -> None:
     write(files)
     folder = find_folder([*map(Path, named)], [*map(Path, env_files)], None, {})
-    config = move(folder, ["a"]).with_options(*(f"--env-file={each}" for each in env_files)).config()
-    assert config.networks["default"].driver_opts == {"plait.network": "right_default"}
-    folder.write(folder.read().without_plait())
+    compose = move(folder, ["a"]).with_options(*(f"--env-file={each}" for each in env_files))
+    assert (compose.config().name, compose.run("config", "--services")) == ("right", "a\n")
+    folder.write(folder.unmoved())
     assert {str(each): each.read_text() for each in Path().rglob("*") if each.is_file()} == files
 
 
@@ -79,29 +82,116 @@ def test_a_host_runs_only_its_own_services_of_a_random_project(seed: int) -> Non
     services = compose.config().services
     for name in here:
         assert set(services[name].depends_on) == set(needs[name]) & set(here)
-        assert services[name].dns[0] == "169.254.169.253"
 
 
 def test_any_env_file_is_restored_exactly() -> None:
-    write({"compose.yaml": ONE})
-    folder = find_folder([], [], None, {})
+    write({"compose.yaml": TWO})
+    folder = find_folder([], [], "shop", {})
 
-    @given(st.text("A=# \r\n\ufeffé"))
+    @given(st.lists(st.sampled_from("A=# \r\n\ufeffé\udcfc")).map("".join))
     def check(text: str) -> None:
-        Path(".env").write_bytes(text.encode())
+        Path(".env").write_bytes(text.encode(errors="surrogateescape"))
         assert folder.moved("shop", [], []).without_plait() == Texts("", text)
 
     check()
 
 
 def test_an_env_file_keeps_its_mode_and_later_lines() -> None:
-    write({"compose.yaml": ONE, ".env": "A=1"})
+    write({"compose.yaml": TWO, ".env": "A=1"})
     (file := Path(".env")).chmod(0o600)
-    folder = find_folder([], [], None, {})
+    folder = find_folder([], [], "shop", {})
     folder.write(folder.moved("shop", [], []))
     file.write_text(file.read_text() + "B=2\n")
     folder.write(folder.read().without_plait())
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("A=1\nB=2\n", 0o600)
+
+
+def services_in(folder: str, *options: str) -> list[str]:
+    return sorted(Compose((PROGRAM, *options), Path(folder)).run("config", "--services").split())
+
+
+@pytest.mark.parametrize("env", [b"# M\xfcller\nA=1", None], ids=["Latin-1", "a folder"])
+def test_a_plain_project_keeps_its_env_file_and_is_found_from_other_folders(env) -> None:
+    write({"compose.yaml": TWO, "sub/file": ""})
+    Path(".env").write_bytes(env) if env else Path(".env").mkdir()
+    move(find_folder([], [], None, {}), ["a"])
+    assert services_in("/", f"--project-directory={Path.cwd()}") == services_in("sub") == ["a"]
+    assert not env or Path(".env").read_bytes() == env
+
+
+def test_the_link_gives_way_to_the_user_s_own_override_file() -> None:
+    write({"compose.yaml": TWO})
+    move(find_folder([], [], None, {}), ["a"])
+    write({"compose.override.yaml": "services: {c: {image: lab}}"})
+    assert "c" in services_in(".")
+    move(find_folder([], [], None, {}), ["a", "c"])
+    assert (services_in("."), list(Path().glob("docker-compose.*"))) == (["a", "c"], [])
+
+
+@pytest.mark.parametrize("env_files", [[], [Path("../.env")]])
+@pytest.mark.parametrize("own", [{}, {"shop/compose.override.yaml": TWO}])
+def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypatch) -> None:
+    write({"shop/compose.yaml": TWO, ".env": "A=1", **own})
+    monkeypatch.chdir("shop")
+    Path(".env").symlink_to("../.env")
+    move(folder := find_folder([], env_files, "prod", {}), ["a"])
+    assert Path("../.env").read_text() == "A=1"
+    options = folder.start_command(folder.read()).split()[2:-2]
+    assert (services_in(".", *options), "--project-name=prod" in options) == (["a"], True)
+
+
+def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_comments() -> None:
+    makefile = f"include .env\nexport\nall:\n\t@{PROGRAM} config --services"
+    write({"compose.yaml": TWO, "compose.override.yaml": TWO, "Makefile": makefile})
+    move(find_folder([], [], None, {}), ["a"])
+    assert subprocess.check_output(["make", "-s", "--no-print-directory"], text=True) == "a\n"
+    (line,) = (line for line in Path(".env").read_text().splitlines() if not line.startswith("#"))
+    write({".env": line})
+    folder = find_folder([], [], None, dict([line.split("=")]))
+    folder.write(folder.unmoved())
+    assert services_in(".") == ["a", "b"]
+
+
+def config_of(services: str):
+    write({"compose.yaml": f"name: shop\nservices: {{{services}}}"})
+    return Compose((PROGRAM,), Path()).config()
+
+
+def test_a_profile_that_compose_can_not_load_hides_no_other() -> None:
+    services = (
+        "a: {image: lab}, b: {image: lab, profiles: [x], env_file: absent}, c: {image: lab, profiles: [y]}"
+    )
+    assert config_of(services).services.keys() >= {"a", "c"}
+
+
+def test_a_split_names_the_services_that_need_one_host() -> None:
+    config = config_of(
+        "a: {build: {context: ., additional_contexts: {base: 'service:b'}}, network_mode: host},"
+        "b: {build: ., networks: {default: {ipv4_address: 10.9.0.9}}}"
+    )
+    with pytest.raises(Invalid, match="needs 'b' on its own host, by its additional_contexts"):
+        check_split(config, ["a"])
+    assert [len([*split_addresses(config, here)]) for here in (["b"], ["a", "b"])] == [1, 0]
+
+
+def test_the_labels_of_sites_are_checked_as_the_agent_does(monkeypatch) -> None:
+    monkeypatch.setenv("PATH", "")  # No Docker is asked for the image.
+
+    def check(labels: str, more: str = "") -> list[str]:
+        config = config_of(f"a: {{image: lab, labels: {{plait.http: {labels}}}, {more}}}")
+        return asyncio.run(check_labels(config, ["shop_default"], Intent(MemoryStore())))
+
+    login = f"a.example.com, plait.http.users: 'ana:$$2a$$14$${'a' * 53}'"
+    assert check(login) == []
+    assert "has no effect" in check("'http://a.example.com'")[0]
+    for wrong in (
+        [login.replace("14$$", "14$")],
+        ["a..example, plait.service: 'a:80'"],
+        ["a.example.com, plait.http.allow: 192.168.1.10/24"],
+        ["a.example.com", "expose: [3000, 9000]"],
+    ):
+        with pytest.raises(Invalid, match="service 'a': "):
+            check(*wrong)
 
 
 def test_a_volume_that_two_hosts_would_use_is_named() -> None:
@@ -120,7 +210,7 @@ def test_a_host_without_compose_is_told_the_version(monkeypatch) -> None:
 
 def test_the_user_s_own_files_and_variables_are_not_overridden(refused, monkeypatch) -> None:
     monkeypatch.setenv("PATH", "")
-    write({"compose.yaml": ONE, "compose.plait.yaml": "# Mine", "sub/file": ""})
+    write({"compose.yaml": TWO, "compose.plait.yaml": "# Mine", "sub/file": ""})
     refused("docker", "move", says="was not written by 'plait docker move'")
     monkeypatch.chdir("sub")
     refused("docker", "move", says="run this there")

@@ -3,8 +3,11 @@
 import pytest
 from tests.unit.net.test_firewall import iptables, nft
 
-from plait.compose.client import Config
-from plait.compose.obstacles import check_firewall
+from plait.adoption import Plan, Step, firewall
+from plait.adoption.facts import Server
+from plait.frontends.docker.adoption.engine import PresentNetwork
+from plait.frontends.docker.adoption.records import Adoption
+from plait.model.docker import NetworkDefinition
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
 from plait.net.firewall.moves import Subnet, closes_only_proxy, differences
@@ -86,5 +89,9 @@ def test_a_move_warns_of_rules_that_it_cannot_read(tmp_path, monkeypatch) -> Non
     (tmp_path / "nft").write_text("#!/bin/sh\nexit 1\n")
     (tmp_path / "nft").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    warnings = list(check_firewall(Config("shop"), ["shop_default"]))
+    bridge = NetworkDefinition(name="shop_default")
+    server = Server(host="h1", networks={bridge.name: PresentNetwork(id="0a", definition=bridge)})
+    warnings = firewall.checked(
+        Plan([Step("adopt", Adoption(bridge=bridge, wanted=bridge))]), server
+    ).warnings
     assert any(warning.startswith("the rules of nft can't be read") for warning in warnings)

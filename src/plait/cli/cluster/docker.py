@@ -2,8 +2,6 @@
 
 import os
 import shlex
-from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 
 import click
@@ -14,7 +12,7 @@ from plait.cli.commands import local_command
 from plait.cli.output import printable, remark
 from plait.cli.session import Session, output_options
 from plait.operations.operation import examples
-from plait.operations.results import detailed
+from plait.operations.results import Columns, Result, Table, detailed
 
 _OVERRIDE = "compose.plait.yaml"
 
@@ -77,7 +75,13 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     session.send(detailed({"file": str(file), "dns": servers, "to do": left or "-"}))
 
 
-@local_command("plait docker move", "plait docker move api worker", "plait docker move --undo", group=docker)
+@local_command(
+    "plait docker move",
+    "plait docker move api worker",
+    "plait docker move --add mailer",
+    "plait docker move --undo",
+    group=docker,
+)
 @click.argument("services", nargs=-1)
 @click.option(
     "-f",
@@ -90,6 +94,12 @@ def setup(session: Session, file: Path, undo: bool) -> None:
 @_project_name
 @_env_files
 @click.option("--all", "runs_all", is_flag=True, help="Run all services here, even if other hosts run them.")
+@click.option("--add", is_flag=True, help="Run SERVICES here, besides this host's others.")
+@click.option("--remove", is_flag=True, help="Take SERVICES from this host, and keep its others.")
+@click.option("--no-start", is_flag=True, help="Start no container, because a script deploys them.")
+@click.option(
+    "--renumber", is_flag=True, help="Give new subnets to this host's networks that overlap the project's."
+)
 @click.option("--undo", is_flag=True, help="Move the project back to Docker's bridges.")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
 def move(
@@ -99,51 +109,55 @@ def move(
     project_name: str | None,
     env_files: tuple[Path, ...],
     runs_all: bool,
+    add: bool,
+    remove: bool,
+    no_start: bool,
+    renumber: bool,
     undo: bool,
     is_dry: bool,
 ) -> None:
-    """Move the Compose project of this folder to Plait, and start it.
+    """Place services of this folder's Compose project on this host, and start them.
 
     With SERVICES, this host runs only these, and finds the others on other hosts. Without them it runs those
-    of its last move, or else all.
+    that belong to it, or else all. The cluster stores that: see 'plait application'.
 
-    The command checks the project before it stops anything, and recreates the containers with their volumes.
-    It writes compose.plait.yaml and names that file in .env, so that 'docker compose up -d' keeps the project
-    on Plait. If the project does not start, it is moved back.
+    The command checks the project before it stops anything. Its first run adopts the networks, and leaves the
+    containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
+    compose.plait.yaml, with which Compose leaves the services of other hosts out.
     """
     from plait.compose.folder import find_folder
     from plait.compose.moving import Mover
-    from plait.compose.obstacles import check_cluster
-    from plait.compose.override import HostFacts
+    from plait.compose.placing import Choice
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
+    if add + remove > bool(services):
+        raise click.UsageError(
+            "--add and --remove need SERVICES, and exclude each other: give one with names"
+        )
+    if undo and (no_start or renumber):
+        raise click.UsageError("--undo takes neither --no-start nor --renumber: leave them out")
     if session.project_option:
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
-    folder = find_folder(files, env_files, project_name, os.environ)
-    mover = Mover(folder, remark)
-    tell_agent = partial(_tell_agent, session, mover.config.name, folder.path)
+    given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
+    choice = next(filter(given.get, given), Choice.AS_BEFORE)
+    mover = Mover(find_folder(files, env_files, project_name, os.environ), session, remark)
     if undo:
-        if not is_dry and not folder.override.exists():
-            tell_agent(())  # The user has moved it back by hand.
-        plan = mover.plan_return()
+        placed = mover.move_back(is_dry=is_dry)
     else:
-        named = services if services or runs_all else None
-        zone = session.in_file("dns_zone", str)[0] or HostFacts().zone
-        plan = mover.plan_move(named, lambda config: session.run(partial(check_cluster, config)), zone=zone)
-    for each in plan.warnings:
-        session.warn(each)
-    if not is_dry:
-        mover.carry_out(plan)
-        tell_agent(plan.overridden)
-    if files and not undo:
-        session.warn(
-            f"with -f, Compose leaves Plait unless you add '-f {os.path.relpath(folder.override)}': "
-            f"from now on, run: {folder.start_command()}"
-        )
-    elsewhere = sorted(mover.config.services.keys() - plan.here)
-    found = {"name": mover.config.name, "driver": "bridge" if undo else "plait"}
-    session.send(detailed({**found, "here": sorted(plan.started), "elsewhere": elsewhere}))
+        placed = mover.move(choice, services, renumber=renumber, starts=not no_start, is_dry=is_dry)
+    rows = [each._asdict() for each in placed]
+    answer = {
+        "name": mover.config.name,
+        "driver": "bridge" if undo else "plait",
+        "here": mover.here,
+        "elsewhere": [
+            each.service for each in placed if each.belongs_to and mover.host not in each.belongs_to
+        ],
+        "services": rows,
+    }
+    columns = ("service", "runs_on") if undo else ("service", "belongs_to", "runs_on")
+    session.send(Result(answer, [Table(rows, Columns(columns))]))
 
 
 @docker.command(
@@ -246,18 +260,6 @@ def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
         asyncio.run(run(ovsdb=ovsdb, plugins=plugins, engine=engine))
     except (Unreachable, SocketUnusable) as error:
         raise click.ClickException(str(error)) from None
-
-
-def _tell_agent(session: Session, project: str, folder: Path, services: Sequence[str]) -> None:
-    """Let the agent report the containers of these services that lack the override file."""
-    from plait.agent.api.calls import CallFailed, call
-
-    try:
-        session.wait(
-            call(session.agent_socket, "moved", project=project, folder=str(folder), services=services)
-        )
-    except CallFailed as error:
-        session.warn(f"'plait status' does not know of this move: {error}")
 
 
 def _offer_networks() -> None:

@@ -13,6 +13,7 @@ from plait.intent import Intent
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.lookup.names import network_of_port
 from plait.model.checks import Invalid
+from plait.model.containers import listed_name
 from plait.model.entities import Port
 from plait.model.services import Service
 from plait.store import keys
@@ -117,7 +118,7 @@ async def route_rows(intent: Intent, routes: Sequence[HttpRoute]) -> list[HttpRo
     services = await read_objects(intent.store, Service, {keys.service(each.service) for each in routes})
     wanted = {keys.port(network_of_port(id) or "", id) for each in routes for id in each.containers}
     called = {each.id: each.name for each in services}
-    called |= {each.id: each.name for each in await read_objects(intent.store, Port, wanted)}
+    called |= {each.id: listed_name(each) for each in await read_objects(intent.store, Port, wanted)}
     reports, by_id = await read_reports(intent.store), {service.id: service for service in services}
 
     def row(route: HttpRoute) -> HttpRouteRow:

@@ -108,6 +108,12 @@ class _HttpLabel(FeatureLabel):
             elif scheme and item["port"] and f"{_LABEL}.backend" not in dict(settings.options):
                 yield faults.SCHEME_HTTPS(label=item[0][:80])
 
+    def check(self, text: str, settings: ContainerSettings) -> None:
+        parse_options(dict(settings.options))
+        for name, number in parse(text).items():
+            if settings.service is None:
+                _own_service(name, number, settings)
+
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
         parse_options(dict(settings.options))  # With a wrong one, the container joins no site.
         found = []

@@ -84,6 +84,9 @@ class FeatureLabel(Protocol):
     def warnings(self, text: str, settings: ContainerSettings) -> Iterator[Fault]:
         """Yield a warning for each part of the label that is accepted, but not followed."""
 
+    def check(self, text: str, settings: ContainerSettings) -> None:
+        """Raise Invalid if `apply` would refuse a part of the label, whatever the store has."""
+
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
         """Return the further services that `apply` makes a container join. Raises Invalid."""
 

@@ -1,0 +1,36 @@
+#!/bin/sh
+# Deploys this folder on this host without losing a request. Run it on all hosts, also at the same time.
+set -eu
+
+job=migrate # It runs first, on every host. If it fails, no service is replaced.
+kept=shop-migrate # The job's container, which stays after a failure.
+rolling="api" # These have a health check, the label plait.service or plait.http, and no published port.
+
+health() { docker inspect -f '{{.State.Status}} {{.RestartCount}} {{.State.Health.Status}}' "$1"; }
+
+roll() { # Start a new container of service $1 beside the old ones, and stop those once it is healthy.
+    old=$(docker compose ps -q "$1")
+    docker compose rm -f "$1"
+    docker compose up -d --no-recreate --scale "$1=$(($(echo "$old" | wc -w) + 1))" "$1"
+    new=$(docker compose ps -q "$1" | grep -vxF "$old")
+    while [ "$(health "$new")" = "running 0 starting" ]; do sleep 1; done
+    if [ "$(health "$new")" != "running 0 healthy" ]; then
+        docker stop "$new"
+        echo "the new $1 is not healthy: see 'docker compose logs $1'" >&2
+        exit 1
+    fi
+    echo "$old" | xargs -r docker stop | xargs -r docker rm
+}
+
+plait docker move --no-start
+services=$(docker compose config --services) # From here on, Compose knows only this host's.
+echo "$services" | xargs docker compose build "$job"
+
+docker rm -f "$kept" 2>/dev/null
+docker compose run -T --no-deps --name "$kept" "$job" </dev/null
+docker rm "$kept"
+
+for service in $rolling; do
+    if echo "$services" | grep -qxF "$service"; then roll "$service"; fi
+done
+docker compose up -d --wait
