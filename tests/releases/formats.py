@@ -407,7 +407,9 @@ FORMATS = (
         lambda file: options._saved_addresses(Files(file.parents[1])),
         _as_object,
     ),
-    Format("pki/recovery", "cluster.files", _write_recovery, lambda file: Files(file.parents[1]).recovery()),
+    Format(
+        "pki/recovery", "cluster.membership", _write_recovery, lambda file: Files(file.parents[1]).recovery()
+    ),
     Format(
         "pki/recovering",
         "cluster.recovery.recovering",

@@ -15,6 +15,7 @@ The release's own code builds a lab and writes everything:
     requests.jsonl  the requests that its API accepted, with their answers
     host/           a host with containers: see `record_host.py`
     cluster/        join tokens and a standby copy: see `record_cluster.py`
+    members.json    the files in /etc/plait of a manager and of a member
     plugin.txt      the source of its example of a plugin
     readings.json   what it reads in these files, and in the labels of `inputs.py`: see `readings.py`
 
@@ -42,7 +43,7 @@ from tests.earlier import unpack
 from tests.releases import inputs, rest
 from tests.releases.answers import READING, answer_of, fields_of, without_chance
 from tests.releases.readings import readings_of
-from tests.releases.record_cluster import record_cluster
+from tests.releases.record_cluster import record_cluster, record_members
 from tests.releases.record_host import record_host
 
 HERE = Path(__file__).parent
@@ -262,6 +263,8 @@ def record(commit: str, scratch: Path) -> None:
         store.write_bytes(gzip.decompress((folder / "store.db.gz").read_bytes()))
         release.env["PLAIT_STORE"] = f"sqlite://{store}"
         part(release, folder)
+    if release.has("cluster") and not (folder / "members.json").exists():
+        (folder / "members.json").write_text(record_members(release.source, scratch / "members"))
     if release.has_command("docker move"):
         record_newer_formats(release, folder)
 

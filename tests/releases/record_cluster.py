@@ -31,6 +31,30 @@ def token_of(manager: Machine, source: Path) -> str:
     return shell(manager, source, "plait cluster token -q").split()[0]
 
 
+def record_members(source: Path, scratch: Path) -> str:
+    """Return /etc/plait of a manager, a member and a recovered manager as JSON, without the keys' content."""
+
+    def files_of(machine: Machine) -> dict[str, str]:
+        folder = machine.path("/etc/plait")
+        files = sorted(file for file in (*folder.glob("*"), *folder.glob("pki/*")) if file.is_file())
+        return {
+            str(file.relative_to(folder)): "" if file.suffix in (".key", ".crt") else file.read_text()
+            for file in files
+        }
+
+    with one_link(installation(scratch)) as boot:
+        h1, h2 = boot(), boot()
+        usage = shell(h1, source, "plait cluster --help; plait cluster init --help")
+        unknown = "" if "--no-docker" in usage else "--no-docker"
+        shell(h1, source, f"{INIT} --address 192.0.2.1".replace(unknown, ""))
+        shell(h2, source, f"{JOIN} h2 --address 192.0.2.2 {token_of(h1, source)}".replace(unknown, ""))
+        folders = {"manager": files_of(h1), "member": files_of(h2)}
+        if "  recover " in usage:
+            shell(h2, source, f"{KEEP_COPY} plait cluster recover --force")
+            folders["recovered"] = files_of(h2)
+    return json.dumps(folders, indent=1) + "\n"
+
+
 def record_cluster(source: Path, scratch: Path) -> dict[str, bytes]:
     """Return the files by name. `source`: the release's."""
     with one_link(installation(scratch)) as boot:

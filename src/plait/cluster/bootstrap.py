@@ -3,13 +3,14 @@
 import time
 from dataclasses import dataclass
 
-from plait.cluster import options, services, starting
+from plait.cluster import services, starting
 from plait.cluster.admission.admission import check_name
 from plait.cluster.etcd import etcd, roles
 from plait.cluster.etcd.users import set_shared_roles
 from plait.cluster.files import Files
 from plait.cluster.machine import addresses
 from plait.cluster.machine.addresses import Addresses
+from plait.cluster.membership import USUAL_PORT
 from plait.cluster.options import NO_MESH_OPTIONS, MeshOptions
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
@@ -47,7 +48,7 @@ class Founder:
 
     def steps(self) -> list[Step]:
         managers = [
-            endpoint_text(address, self._port) for address in options.managers(self.files) or [self.own.local]
+            endpoint_text(address, self._port) for address in self.files.read().managers or [self.own.local]
         ]
         named = addresses.as_options(self.own.named, sets_underlay=False)
         return [
@@ -70,7 +71,7 @@ class Founder:
 
     @property
     def _port(self) -> int:
-        return etcd.USUAL_PORT if self.takes_over else etcd.port(self.files)
+        return USUAL_PORT if self.takes_over else etcd.port(self.files)
 
     def _has_keys(self) -> bool:
         certificate = self.files.host.certificate

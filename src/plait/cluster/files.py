@@ -24,11 +24,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qsl
 
-import msgspec
-
+from plait.cluster import membership
 from plait.cluster.pki.certificates import Identity, is_key_of, new_key, request, split_bundle
 from plait.input_file import read_key_pair
 from plait.model import formats
+from plait.model.checks import Invalid
 from plait.model.membership import Recovery
 from plait.net.files import replace_file
 from plait.store.open import split_url
@@ -173,12 +173,17 @@ class Files:
     def recovery_plan(self) -> Path:
         return self.pki / "recovering"
 
+    def read(self) -> membership.Membership:
+        """Return this host's present state. Raises Invalid if its options are damaged."""
+        member = membership.read(self.folder)
+        if member.damage:
+            remedy = "correct it, or copy it from another host and change its option host"
+            raise Invalid(f"{self.options} can't be read ({member.damage})", remedy)
+        return member
+
     def recovery(self) -> Recovery:
         """Return the last recovery that this host knows, with term 0 for none. Raises NewerFormat."""
-        file = self.pki / "recovery"
-        with suppress(FileNotFoundError, msgspec.DecodeError):
-            return formats.decode(Recovery, file.read_bytes(), file)
-        return Recovery()
+        return membership.read(self.folder).recovery
 
     def note_recovery(self, recovery: Recovery) -> None:
         if recovery != self.recovery():

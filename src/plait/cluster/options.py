@@ -1,18 +1,15 @@
 """The options that the cluster sets. They have their own file, because plait.toml belongs to the operator."""
 
 import json
-import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import msgspec
 
 from plait.cluster.files import Files, write
 from plait.model import formats
 from plait.model.mesh import NEW_NETWORK, NEW_PORT, Encryption, endpoint
-from plait.store.open import split_url
 
 _HEAD = "# Written by 'plait cluster', which renews it. Options here come before those in plait.toml.\n"
 
@@ -50,10 +47,7 @@ def store_url(files: Files, managers: Sequence[str]) -> str:
 
 def read(files: Files) -> dict[str, Any]:
     """Return the options in the file, which are none before this host is a member."""
-    try:
-        return tomllib.loads(files.options.read_text())
-    except FileNotFoundError:
-        return {}
+    return dict(files.read().options)
 
 
 def change(files: Files, options: Mapping[str, Any]) -> bool:
@@ -84,7 +78,7 @@ def manager_addresses(files: Files) -> list[list[str]]:
     noted = _saved_addresses(files)
     return [
         list(dict.fromkeys((used, *(at for addresses in noted if used in addresses for at in addresses))))
-        for used in managers(files)
+        for used in files.read().managers
     ]
 
 
@@ -93,9 +87,3 @@ def _saved_addresses(files: Files) -> list[list[str]]:
     with suppress(OSError, msgspec.DecodeError):
         return formats.decode(list[list[str]], file.read_bytes(), file)
     return []
-
-
-def managers(files: Files) -> list[str]:
-    """Return one address of each manager, from the URL of the store."""
-    servers = split_url(str(read(files).get("store", ""))).netloc
-    return [urlsplit(f"//{server}").hostname or "" for server in servers.split(",") if server]

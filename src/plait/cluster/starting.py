@@ -14,7 +14,7 @@ from plait.cluster import docker, options, services
 from plait.cluster.admission import joining
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
-from plait.cluster.machine import addresses, local_faults
+from plait.cluster.machine import addresses
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
@@ -112,9 +112,7 @@ def issue_for_manager(files: Files, host: str, own: Addresses, *, server_key: by
 
 
 def has_etcd(files: Files, own: Addresses) -> bool:
-    return local_faults.etcd_addresses(files.folder) == own.advertised and services.is_active(
-        etcd.service(files)
-    )
+    return files.read().etcd_addresses == own.advertised and services.is_active(etcd.service(files))
 
 
 async def start_etcd(files: Files, settings: str) -> None:

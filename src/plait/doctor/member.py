@@ -10,7 +10,7 @@ from plait.agent.driver import Driver
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.planes import ReachPlanes
-from plait.cluster import services
+from plait.cluster import membership, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.machine import local_faults, machine
 from plait.cluster.recovery.standby import Copies
@@ -34,7 +34,7 @@ CHECK_EVERY_S = 5.0
 
 def parts(driver: Driver) -> Iterator[Part]:
     if (files := of_store(driver.config.store)) is not None:
-        driver.parts.get(ReachPlanes).is_leaving = lambda: local_faults.is_leaving(files.folder)
+        driver.parts.get(ReachPlanes).is_leaving = lambda: membership.read(files.folder).unfinished == "leave"
         yield StandbyCopies(driver, files)
         if files.folder == FOLDER:
             yield EarlyRenewals(driver)

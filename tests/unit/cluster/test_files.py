@@ -29,7 +29,7 @@ def test_options_that_the_cluster_does_not_know_stay(tmp_path) -> None:
     assert options.change(files, changed)
     assert not options.change(files, changed)
     assert tomllib.loads(files.options.read_text()) == {"host": "h1", "lease_ttl_s": 20, **changed}
-    assert options.managers(files) == ["fd00::1", "192.0.2.2"]
+    assert files.read().managers == ["fd00::1", "192.0.2.2"]
 
 
 def test_the_agent_takes_the_clusters_options_before_the_operators(tmp_path, monkeypatch) -> None:

@@ -79,7 +79,6 @@ def token(
     """Create a join token, and print the command that joins other hosts. Run this on a manager."""
     from plait.cluster.admission import admission
     from plait.cluster.etcd import etcd
-    from plait.cluster.machine import local_faults
 
     if withdraw:
         refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
@@ -93,9 +92,7 @@ def token(
         count = run(work())
         session.printer.answer({"withdrawn": count}, [f"{count} tokens withdrawn"])
         return
-    own = (
-        local_faults.etcd_addresses(files.folder) or own_address(files, address, session.store_url).advertised
-    )
+    own = files.read().etcd_addresses or own_address(files, address, session.store_url).advertised
     if unknown := [each for each in address if each not in own]:
         say(
             f"Hosts must also reach the store at {', '.join(own)}, until you run "
@@ -151,7 +148,6 @@ def promote(
 
     Run one, three or five managers. With two, the failure of either one stops all changes.
     """
-    from plait.cluster import options
     from plait.cluster.admission import tokens
     from plait.cluster.etcd.managing import NewManager
     from plait.cluster.files import Files
@@ -164,7 +160,7 @@ def promote(
     firewall.say_ports({})
     with running(files, "promote", is_dry=is_dry):
         carry_out(NewManager(files, member_name(files), own, secret).steps(), is_dry=is_dry)
-    if not is_dry and len(options.managers(files)) % 2 == 0:
+    if not is_dry and len(files.read().managers) % 2 == 0:
         say(
             "promote one more host: an even number of managers survives no more failures than one "
             "manager fewer"

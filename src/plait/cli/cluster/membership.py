@@ -95,25 +95,21 @@ def init(
         raise click.ClickException("this host is a member of a cluster: run 'plait cluster leave' first")
     check_machine()
     own = manager_address(files, address, session.store_url, OFF)
-    before = options.read(files)
-    if name and name != before.get("host", name):
-        raise click.ClickException(f"this host is the manager {before['host']!r}: leave out --name {name}")
+    before = files.read()
+    if name and before.host not in ("", name):
+        raise click.ClickException(f"this host is the manager {before.host!r}: leave out --name {name}")
     takes_over = not files.is_member and has_store(session.store_url, own.local)
-    if encryption == WIREGUARD and (
-        (takes_over and ":" not in own.local) or before.get("encryption") == MIGRATE
-    ):
+    if encryption == WIREGUARD and ((takes_over and ":" not in own.local) or before.encryption == MIGRATE):
         encryption = MIGRATE  # Hosts that have not joined yet still need plain tunnels.
-    encryption = encryption or str(
-        before.get("encryption") or (OFF if takes_over else options.NEW_ENCRYPTION)
-    )
+    encryption = encryption or before.encryption or (OFF if takes_over else options.NEW_ENCRYPTION)
     mesh = mesh_options.for_init(mesh_network, is_new=not files.is_member and not takes_over)
-    if path_mtu not in (None, before.get("path_mtu_bytes")) and mesh.network is None:
+    if path_mtu not in (None, before.options.get("path_mtu_bytes")) and mesh.network is None:
         raise click.ClickException(
             f"this cluster exists already: write path_mtu_bytes = {path_mtu} into each host's plait.toml"
         )
     founder = Founder(
         files,
-        host=name or str(before.get("host") or hostname()),
+        host=name or before.host or hostname(),
         own=manager_address(files, address, session.store_url, encryption),
         encryption=encryption,
         takes_over=takes_over,
@@ -206,7 +202,7 @@ def join(
         firewall.open_for({}, is_manager=is_manager, is_dry=is_dry, is_left=leaves_firewall)
         firewall.say_ports({})
         if may_manage:
-            own = manager_address(files, address, options.read(files)["store"])
+            own = manager_address(files, address, files.read().store)
             carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
     session.send(named({"name": host}))
 
@@ -227,20 +223,18 @@ def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> Non
 
     Run this after an address has changed on a manager, or on a host that joined with --address.
     """
-    from plait.cluster import options
     from plait.cluster.files import Files
-    from plait.cluster.machine import local_faults
     from plait.cluster.machine.address_change import NewAddress
 
     files = Files()
     if not files.is_member:
         raise click.ClickException("this host is not a member of a cluster: run 'plait cluster join TOKEN'")
     check_machine()
-    former = local_faults.etcd_address(files.folder)
+    has_etcd = bool(files.read().etcd_addresses)
     own, name = own_address(files, address, session.store_url), member_name(files)
     with running(files, "set-address", is_dry=is_dry):
         carry_out(NewAddress(files, name, own, is_named=bool(address)).steps(), is_dry=is_dry)
-    if former is None or is_dry or len(options.managers(files)) > 1:
+    if not has_etcd or is_dry or len(files.read().managers) > 1:
         session.send(named({"name": name}))
     else:
         # The other hosts know no manager that could give them the new address.
@@ -260,11 +254,14 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
     from plait.cluster.etcd import etcd
     from plait.cluster.files import Files
     from plait.cluster.machine import local_faults
+    from plait.cluster.membership import OWN_DATA
 
     files = Files()
     with refusals():
         unfinished = local_faults.unfinished(files.folder)
-    stays = "the data of the etcd that 'plait cluster init' took over" if etcd.has_earlier_data(files) else ""
+    stays = (
+        "the data of the etcd that 'plait cluster init' took over" if files.read().has_taken_over_etcd else ""
+    )
     data = etcd.data(files)
     if files.is_member and local_faults.clone_fault(files.folder):
         name, steps = hostname(), [_forget_original(files)]
@@ -288,7 +285,7 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
         carry_out([*steps, *docker.undo_steps(say)], is_dry=is_dry)
     if not stays and not is_dry and os.path.exists(data):
         stays = f"etcd's data, which may be the store's only copy, in {data}"
-        stays += "; the next 'plait cluster init' would use it" if data == etcd.DATA else ""
+        stays += "; the next 'plait cluster init' would use it" if data == OWN_DATA else ""
     if stays:
         say(f"stays: {stays}")
     session.send(named({"name": name}))

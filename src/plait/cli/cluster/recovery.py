@@ -43,7 +43,7 @@ def recover(
     Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
     answer are deleted with their containers' ports, and can join again.
     """
-    from plait.cluster import docker, options, services
+    from plait.cluster import docker, services
     from plait.cluster.admission.admission import check_name
     from plait.cluster.files import Files
     from plait.cluster.pki import renewal
@@ -52,8 +52,8 @@ def recover(
 
     steps.check_machine()
     files, copies = Files(), Copies(steps.options_with({}).state_dir)
-    chosen = options.read(files)
-    check_name(host := chosen.get("host") or name or steps.hostname())
+    before = files.read()
+    check_name(host := before.host or name or steps.hostname())
     if name not in (None, host):
         raise click.ClickException(f"this host is the member {host!r}: leave out --name {name}")
     if files.is_member and files.is_manager and not is_dry:
@@ -74,7 +74,7 @@ def recover(
             )
         _describe(plan)
         carry_out(recovering.Recoverer(files, plan).steps(), is_dry=is_dry)
-        if not chosen:
+        if not before.is_member:
             carry_out(docker.setup_steps(say), is_dry=is_dry)
         firewall.open_for({}, is_manager=True, is_dry=is_dry, is_left=leaves_firewall)
         if is_dry:

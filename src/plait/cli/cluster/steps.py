@@ -132,9 +132,8 @@ def manager_files() -> "Files":
 
 
 def member_name(files: "Files") -> str:
-    from plait.cluster import options
 
-    return str(options.read(files)["host"])
+    return files.read().host
 
 
 def options_with(changes: Mapping[str, object]) -> "Config":
@@ -155,10 +154,9 @@ def hostname() -> str:
 def own_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
     """Return this host's addresses; by default with those that were named before, and its encryption."""
     from plait.agent.switch.underlay import underlay_address
-    from plait.cluster import options
     from plait.cluster.machine import addresses
 
-    source, is_encrypted = None, (encryption or options.read(files).get("encryption")) == "wireguard"
+    source, is_encrypted = None, (encryption or files.read().encryption) == "wireguard"
     with suppress(OSError):
         source = underlay_address(None, store)
     with refusals():
@@ -169,11 +167,10 @@ def own_address(files: "Files", named: Sequence[str], store: str, encryption: st
 
 def manager_address(files: "Files", named: Sequence[str], store: str, encryption: str = "") -> "Addresses":
     """Return the addresses for this host's etcd. Only `set-address` changes those of a manager."""
-    from plait.cluster import options
     from plait.cluster.machine import addresses
 
     present = addresses.of_etcd(files)
-    if present is None or set(present.advertised).isdisjoint(options.managers(files)):
+    if present is None or not files.read().is_voter:
         return own_address(files, named, store, encryption)
     if not set(named) <= set(present.advertised):
         raise click.ClickException(

@@ -67,7 +67,7 @@ async def find_store(files: Files, token: Token, admitted: Admitted) -> list[str
 def manager_addresses(files: Files) -> list[str]:
     """Return the managers' addresses that may work from here, those in use first."""
     others = (at for manager in options.manager_addresses(files) for at in reaching.candidates(manager))
-    return list(dict.fromkeys((*options.managers(files), *others)))
+    return list(dict.fromkeys((*files.read().managers, *others)))
 
 
 async def join(files: Files, token: Token, host: str) -> Admitted:

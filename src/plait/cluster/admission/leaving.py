@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from plait.cluster import options, services
+from plait.cluster import services
 from plait.cluster.admission import admission, joining
 from plait.cluster.admission.join_protocol import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.etcd import etcd, managing
@@ -100,7 +100,7 @@ class Leaver:
 
     @asynccontextmanager
     async def _open_store(self) -> AsyncIterator[Store]:
-        store = open_store(options.read(self.files)["store"])
+        store = open_store(self.files.read().store)
         try:
             with self._unless_forced():
                 yield store
@@ -124,7 +124,7 @@ def undo_steps(files: Files, *, is_forced: bool) -> list[Step]:
     """Return the steps that undo an `init` or `join` which ended before this host was a member."""
 
     async def undo() -> None:
-        takes_over = etcd.has_earlier_data(files)
+        takes_over = files.read().has_taken_over_etcd
         if takes_over and not is_forced:
             raise MachineError(
                 "'plait cluster init' has begun to take over this host's etcd, which may refuse clients "

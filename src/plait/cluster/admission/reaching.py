@@ -58,7 +58,7 @@ async def choose(files: Files, managers: Sequence[Sequence[str]], *, trusted: st
         if len(endpoints) == 1:
             return endpoints[0]
         addresses, port = [endpoint(server)[0] for server in endpoints], endpoint(endpoints[0])[1]
-        present = (address for address in options.managers(files) if address in addresses)
+        present = (address for address in files.read().managers if address in addresses)
         guess = next(present, None) or (candidates(addresses) or addresses)[-1]
         return endpoint_text(await answering(files, endpoints, trusted=trusted) or guess, port)
 

@@ -15,10 +15,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from plait.cluster import options, services
+from plait.cluster import membership, services
 from plait.cluster.files import Files, write
-from plait.cluster.machine import local_faults
 from plait.cluster.machine.addresses import Addresses
+from plait.cluster.membership import ANY_ADDRESS, OWN_DATA, USUAL_PORT, EtcdSettings
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
 from plait.store.api import StoreError
@@ -26,9 +26,6 @@ from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
 
-OWN_PORT, USUAL_PORT = 7954, 2379
-"""The ports for clients. Peers use the next one."""
-DATA = Path("/var/lib/plait-etcd/data")
 _EARLIER_DATA = Path("/var/lib/etcd/plait")
 PACKAGED = Path("/usr/lib/plait/etcd")
 _USER = "plait-etcd"
@@ -92,8 +89,7 @@ WantedBy=multi-user.target
 
 def port(files: Files) -> int:
     """Return the port at which the managers of this host's cluster serve clients."""
-    known = re.search(r":(\d+)\?", str(options.read(files).get("store", "")))
-    return int(known[1]) if known else OWN_PORT if service(files) == services.ETCD else USUAL_PORT
+    return files.read().etcd_port
 
 
 def endpoint(files: Files, address: str = "127.0.0.1") -> str:
@@ -118,12 +114,11 @@ def url(address: str, port: int) -> str:
 
 def service(files: Files) -> str:
     """Return the unit that runs this host's etcd, or would."""
-    is_own = not files.etcd_settings.exists() or f"={DATA}\n" in files.etcd_settings.read_text()
-    return services.ETCD if is_own else services.DEBIANS_ETCD
+    return services.DEBIANS_ETCD if membership.read(files.folder).has_debians_etcd else services.ETCD
 
 
 def data(files: Files) -> Path:
-    return DATA if service(files) == services.ETCD else _EARLIER_DATA
+    return OWN_DATA if service(files) == services.ETCD else _EARLIER_DATA
 
 
 def program() -> str:
@@ -157,7 +152,7 @@ def settings(
         "CLIENT_CERT_AUTH": "true",
     }
     lines = {
-        **({} if keeps_data else {"NAME": name, "DATA_DIR": DATA}),
+        **({} if keeps_data else {"NAME": name, "DATA_DIR": OWN_DATA}),
         "INITIAL_CLUSTER": ",".join(f"{member}={at}" for member, urls in members.items() for at in urls),
         "INITIAL_CLUSTER_STATE": "new" if is_first else "existing",
         **_url_settings(own, number),
@@ -172,7 +167,7 @@ def settings(
 
 
 def _url_settings(own: Addresses, port: int) -> dict[str, str]:
-    anywhere = [local_faults.ANY_ADDRESS]
+    anywhere = [ANY_ADDRESS]
     places = {
         "INITIAL_ADVERTISE_PEER_URLS": (own.for_peers, port + 1),
         "LISTEN_PEER_URLS": (own.bound or anywhere, port + 1),
@@ -191,7 +186,7 @@ def changed(text: str, lines: Mapping[str, str]) -> str:
 
 def admits_any_peer(files: Files) -> bool:
     """Whether etcd's settings are from an earlier version, and accept any host's certificate as a peer's."""
-    return files.etcd_settings.exists() and _ONLY_MANAGERS not in files.etcd_settings.read_text()
+    return (present := files.read().etcd) is not None and present.admits_any_peer
 
 
 def limit_peers(files: Files) -> None:
@@ -202,7 +197,7 @@ def limit_peers(files: Files) -> None:
 
 def lack_of_room() -> str:
     """Return a message if the disk has too little free space for etcd, or else ""."""
-    folder = next(folder for folder in (DATA, *DATA.parents) if os.path.exists(folder))
+    folder = next(folder for folder in (OWN_DATA, *OWN_DATA.parents) if os.path.exists(folder))
     free = shutil.disk_usage(folder).free
     if free >= LEAST_FREE_BYTES:
         return ""
@@ -220,7 +215,7 @@ def start(files: Files, text: str) -> None:
     """Run etcd with these settings, from now on and at each boot."""
     give_keys(files)
     # Stop etcd first, so that even after an interruption a running etcd has read the settings on disk.
-    is_own = f"={DATA}\n" in text
+    is_own = EtcdSettings.parse(text).has_own_unit
     if is_own:
         _remove_unit(files)
         services.add_user(_USER)
@@ -265,11 +260,6 @@ def change_address(files: Files, own: Addresses) -> None:
     start(files, changed(files.etcd_settings.read_text(), _url_settings(own, port(files))))
 
 
-def has_earlier_data(files: Files) -> bool:
-    """Whether this host's etcd was taken over, and so has its data in another folder than `DATA`."""
-    return files.etcd_settings.exists() and "ETCD_DATA_DIR=" not in files.etcd_settings.read_text()
-
-
 def switch_off(files: Files) -> None:
     """Undo `start`, and leave etcd off. Its data stays."""
     _remove_unit(files)
@@ -282,13 +272,13 @@ def stop(files: Files) -> None:
     _remove_unit(files)
     shutil.rmtree(data(files), ignore_errors=True)
     with suppress(OSError):  # It has data that was set aside.
-        DATA.parent.rmdir()
+        OWN_DATA.parent.rmdir()
 
 
 def set_aside(files: Files) -> None:
     """Stop etcd, and rename the folder of its data to `NAME.before-DATE-…`."""
     _remove_unit(files)
-    for folder in filter(Path.exists, {data(files), DATA}):
+    for folder in filter(Path.exists, {data(files), OWN_DATA}):
         folder.replace(tempfile.mkdtemp(dir=folder.parent, prefix=time.strftime(f"{folder.name}.before-%F-")))
 
 
@@ -332,7 +322,7 @@ async def store(files: Files, *endpoints: str) -> AsyncIterator[EtcdStore]:
 
 def _servers(files: Files) -> list[str]:
     """Return etcd's endpoints, or only the local one until this host is a member."""
-    return [endpoint(files, manager) for manager in options.managers(files)] or [endpoint(files)]
+    return [endpoint(files, manager) for manager in files.read().managers] or [endpoint(files)]
 
 
 def _tls(files: Files) -> Tls:

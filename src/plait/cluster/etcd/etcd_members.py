@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from plait.cluster import options
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.store import keys
@@ -69,5 +68,5 @@ async def open_members(files: Files) -> AsyncIterator[EtcdMembers]:
                 await stack.enter_async_context(etcd.administration(files, endpoint)),
             )
 
-        fallbacks = [await member_at(etcd.endpoint(files, address)) for address in options.managers(files)]
+        fallbacks = [await member_at(etcd.endpoint(files, address)) for address in files.read().managers]
         yield EtcdMembers(await member_at(etcd.endpoint(files)), fallbacks)

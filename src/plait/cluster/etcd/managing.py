@@ -16,8 +16,9 @@ from plait.cluster.admission import admission, joining, reaching
 from plait.cluster.admission.join_protocol import AskForAuthority, Authority
 from plait.cluster.etcd import etcd, etcd_versions, learners
 from plait.cluster.files import Files, write
-from plait.cluster.machine import addresses, local_faults
+from plait.cluster.machine import addresses
 from plait.cluster.machine.addresses import Addresses
+from plait.cluster.membership import OWN_DATA
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
@@ -109,7 +110,7 @@ class NewManager:
             self.files, (at for member in members for at in learners.addresses_of(member))
         )
         etcd.stop(self.files)
-        shutil.rmtree(etcd.DATA, ignore_errors=True)
+        shutil.rmtree(OWN_DATA, ignore_errors=True)
         peers = {member.name or self.host: member.peer_urls for member in members}
         text = etcd.settings(self.files, self.host, self.own, members=peers, is_first=False)
         try:
@@ -161,7 +162,7 @@ class NewManager:
         """Return the etcd endpoints of the existing managers."""
         return [
             etcd.endpoint(self.files, manager)
-            for manager in options.managers(self.files)
+            for manager in self.files.read().managers
             if manager not in self.own.advertised
         ]
 
@@ -193,8 +194,9 @@ async def demote(files: Files, name: str) -> None:
     async with etcd.store(files) as store, etcd.administration(files) as admin:
         members, managers = await admin.members(), await admission.managers(store)
         hosts = {member: learners.host_of(member, members, managers) for member in members}
-        is_own = name == options.read(files)["host"]
-        names = {name, local_faults.etcd_address(files.folder)} if is_own else {name}
+        here = files.read()
+        is_own = name == here.host
+        names = {name, *here.etcd_addresses[:1]} if is_own else {name}
         matching = [member for member in members if names & {hosts[member], *learners.addresses_of(member)}]
         staying = [
             voter for voter in await etcd.by_voter(admin) if voter not in map(etcd.clients_of, matching)
@@ -235,17 +237,17 @@ def demotion(files: Files, name: str) -> list[Step]:
         resign(files)
 
     steps = [Step(f"remove host {name!r} from etcd's members", lambda: False, lambda: demote(files, name))]
-    if name == options.read(files)["host"]:
+    if name == files.read().host:
         steps.append(Step("remove etcd's data and the CA's key", lambda: False, give_up))
     return steps
 
 
 async def is_promotion_due(files: Files, secret: str) -> bool:
     """Whether this member joined with that token, and it is a manager token. Raises StoreError."""
-    chosen = options.read(files)
-    store = open_store(chosen["store"])
+    here = files.read()
+    store = open_store(here.store)
     try:
-        return await admission.joined_as_manager(store, chosen["host"], secret)
+        return await admission.joined_as_manager(store, here.host, secret)
     except StoreDenied:
         raise MachineError("the cluster has deleted this host: run 'plait cluster leave' first") from None
     finally:

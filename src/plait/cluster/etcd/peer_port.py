@@ -14,6 +14,7 @@ import structlog
 from plait.cluster import options
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
+from plait.cluster.membership import OWN_PORT
 from plait.net import namespaces, nftables
 
 log = structlog.get_logger("plait.manager")
@@ -44,9 +45,9 @@ class PeerPort:
             await asyncio.sleep(CHECK_S)
 
     def _ensure_filter(self) -> None:
-        if etcd.port(self._files) != etcd.OWN_PORT:
+        if etcd.port(self._files) != OWN_PORT:
             return
-        port, oldest = etcd.OWN_PORT + 1, time.monotonic() - REMEMBER_S
+        port, oldest = OWN_PORT + 1, time.monotonic() - REMEMBER_S
         self._proven_at = {address: at for address, at in self._proven_at.items() if at > oldest}
         known = (at for addresses in options.manager_addresses(self._files) for at in addresses)
         managers = map(ip_address, sorted({*self._proven_at, *known}))

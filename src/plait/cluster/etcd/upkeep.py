@@ -10,7 +10,6 @@ from contextlib import suppress
 
 import structlog
 
-from plait.cluster import options
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.model import fault_kinds
@@ -39,9 +38,7 @@ async def run(files: Files, store: Store) -> None:
                 folder = next(folder for folder in etcd.data(files).parents if folder.exists())
                 shrunk_bytes = await tidy(admin, shrunk_bytes, free_bytes=shutil.disk_usage(folder).free)
                 await report.update(await admin.database())
-                await _record_version(
-                    store, keys.etcd_version(options.read(files)["host"]), await admin.version()
-                )
+                await _record_version(store, keys.etcd_version(files.read().host), await admin.version())
         except StoreError as error:  # `plait status` reports an etcd that fails.
             log.debug("etcd can't be maintained now", reason=str(error))
         # The pauses differ, so that managers seldom block their members at the same time.
@@ -96,7 +93,7 @@ class SpaceReport:
         if self._lease is None:
             self._lease = await self._store.grant(_REPORT_TTL_S)
         await self._store.keep_alive(self._lease)
-        host = options.read(self._files)["host"]
+        host = self._files.read().host
         fault = fault_kinds.ETCD_NEARLY_FULL(size=database.size_bytes >> 20, quota=database.quota_bytes >> 20)
         report = encode(ProblemReport(reporter="manager", problems=(fault.of("etcd", host),)))
         await self._store.commit([], [Put(keys.problems(f"etcd/{host}"), report, self._lease)])

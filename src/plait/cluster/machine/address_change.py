@@ -49,7 +49,7 @@ class NewAddress:
             await reaching.follow(self.files, await etcd.by_voter(admin))
 
     async def _restart(self) -> None:
-        was_fixed = "underlay_address" in options.read(self.files)
+        was_fixed = bool(self.files.read().underlay_address)
         options.change(
             self.files, addresses.as_options(self.own.named, sets_underlay=self.is_named or was_fixed)
         )

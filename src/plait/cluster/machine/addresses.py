@@ -13,7 +13,6 @@ import msgspec
 
 from plait.cluster import options
 from plait.cluster.files import Files
-from plait.cluster.machine import local_faults
 from plait.cluster.services import MachineError
 from plait.model.mesh import MOST_ADDRESSES
 from plait.net import links, own_addresses
@@ -76,18 +75,19 @@ def choose(files: Files, named: Sequence[str], source: str | None, *, is_encrypt
 
 def of_etcd(files: Files) -> Addresses | None:
     """Return the addresses in the settings of this host's etcd; None without one."""
-    advertised, bound = local_faults.etcd_addresses(files.folder), local_faults.etcd_bound(files.folder)
-    return (
-        Addresses(advertised, bound, tuple(options.read(files).get(_ADVERTISED, ()))) if advertised else None
-    )
+    member = files.read()
+    if member.etcd is None or not member.etcd.advertised:
+        return None
+    return Addresses(member.etcd.advertised, member.etcd.bound, member.named_addresses)
 
 
 def named_before(files: Files) -> list[str]:
     """Return the addresses that the operator has named, without those that this host has lost since."""
-    chosen, bound = options.read(files), local_faults.etcd_bound(files.folder)
-    underlay = [chosen[_UNDERLAY]] if _UNDERLAY in chosen else []
+    member = files.read()
+    bound = member.etcd.bound if member.etcd else ()
+    underlay = [member.underlay_address] if member.underlay_address else []
     # Earlier versions did not record the address that `init` got.
-    named = chosen.get(_ADVERTISED) or [address for address in bound if not _is_default(address)] or underlay
+    named = member.named_addresses or [address for address in bound if not _is_default(address)] or underlay
     return [
         address for address in named if device_with_address(address) or address not in (*bound, *underlay)
     ]

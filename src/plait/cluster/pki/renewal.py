@@ -67,7 +67,7 @@ async def renew(files: Files, now: float) -> None:
 
 def sign_own(files: Files, now: float) -> None:
     """Sign again each certificate of this manager that is damaged or not valid now. Raises MachineError."""
-    host = options.read(files)["host"]
+    host = files.read().host
     names = {files.host: certificates.HOST + host}
     if files.etcd_authorities.exists():
         names |= {files.administrator: certificates.ADMINISTRATOR, files.server: certificates.MANAGER + host}
@@ -114,14 +114,14 @@ def _is_usable(files: Files, pair: Paths, now: float) -> bool:
 async def _replace_invalid_certificate(files: Files) -> None:
     """Fetch a valid certificate for this member's present key."""
     key = files.host.key_or_new()
-    question = AskToRevive(str(options.read(files)["host"]), certificates.request(key).decode())
+    question = AskToRevive(files.read().host, certificates.request(key).decode())
     admitted = await joining.ask_any(files, question, Admitted)
     files.host.write(Identity(admitted.certificate.encode(), key))
 
 
 async def _follow_encryption(files: Files, wanted: str) -> None:
     """Take a step of `plait cluster encrypt`. No setting of the cluster switches a host's encryption off."""
-    step = options.read(files).get("encryption"), wanted
+    step = files.read().encryption, wanted
     if step in ((starting.OFF, starting.MIGRATE), (starting.MIGRATE, starting.WIREGUARD)):
         await carry_out([starting.install_wireguard()], print, is_dry=False)
         options.change(files, {"encryption": wanted})
@@ -140,7 +140,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
         own_addresses = addresses.of_etcd(files) or Addresses.only(
             certificates.addresses(server.certificate)[0]
         )
-        starting.issue_for_manager(files, str(options.read(files)["host"]), own_addresses, server_key=kept)
+        starting.issue_for_manager(files, files.read().host, own_addresses, server_key=kept)
     trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
     if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):
         await _restart_etcd(files)
@@ -159,7 +159,7 @@ async def _is_upgraded(files: Files) -> bool:
 
 async def _fetch_key(files: Files, signing: bytes) -> None:
     """Fetch the signing CA's key from the manager that has it. After a failure, the next run retries."""
-    for manager in options.managers(files):
+    for manager in files.read().managers:
         try:
             response = await join_protocol.ask(
                 manager,

@@ -56,8 +56,9 @@ class Recoverer:
         }
         # A member keeps its options, because it may be at another stage of `plait cluster encrypt`.
         mesh = options.MeshOptions(settings.mesh_port, settings.mesh_network, settings.path_mtu_bytes)
-        encryption = options.read(files).get("encryption", settings.encryption)
-        named = addresses.as_options(plan.own.named, sets_underlay="underlay_address" in options.read(files))
+        here = files.read()
+        encryption = here.encryption or settings.encryption
+        named = addresses.as_options(plan.own.named, sets_underlay=bool(here.underlay_address))
         *configure, start_agent = starting.as_member(
             files, plan.host, [endpoint], encryption, named, mesh=mesh
         )
@@ -77,8 +78,8 @@ class Recoverer:
         self._save_plan()
         services.stop(services.RENEWAL_RUN)
         services.disable(services.MANAGER)
-        settings = self.files.etcd_settings
-        if settings.exists() and self.plan.identity in settings.read_text():
+        settings = self.files.read().etcd
+        if settings is not None and settings.token == self.plan.identity:
             etcd.stop(self.files)  # An interrupted attempt has half filled it.
         else:
             etcd.set_aside(self.files)

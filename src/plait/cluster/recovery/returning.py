@@ -20,7 +20,6 @@ from plait.cluster.admission.join_protocol import (
 from plait.cluster.admission.tokens import Token
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, write
-from plait.cluster.machine import local_faults
 from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
 from plait.cluster.recovery import standby
@@ -51,7 +50,7 @@ async def follow_recovery(files: Files) -> None:
 
 async def _votes_with(files: Files, manager: str) -> bool:
     """Whether this host was promoted in that manager's term, before it learnt of the term."""
-    if (own_address := local_faults.etcd_address(files.folder)) is None:
+    if (own_address := next(iter(files.read().etcd_addresses), None)) is None:
         return False
     async with etcd.administration(files, etcd.endpoint(files, manager)) as admin:
         return etcd.endpoint(files, own_address) in await etcd.voters(admin)
@@ -83,10 +82,10 @@ async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say
                 token.address, token.port, question, Admitted, trusted=trusted, member=files.host
             )
     if admitted is None:
-        host = options.read(files)["host"]
+        host = files.read().host
         say(f"ask {token.address} to admit host {host!r} again")
         admitted = await joining.ask_to_join(token, host, key, returns=True)
-    own_address = local_faults.etcd_address(files.folder)
+    own_address = next(iter(files.read().etcd_addresses), None)
     is_voter = own_address is not None and any(
         etcd.endpoint(files, own_address) in endpoints for endpoints in admitted.by_manager
     )
@@ -107,7 +106,7 @@ async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say
 
 def _docker_networks(files: Files, copies: standby.Copies) -> list[DockerNetwork]:
     """Return this host's Docker networks as its standby copy has them; none without a copy."""
-    prefix = keys.docker.prefix(options.read(files)["host"])
+    prefix = keys.docker.prefix(files.read().host)
     with suppress(OSError, StoreError, NewerFormat):
         records = standby.read(copies.current).records
         return [decode(DockerNetwork, value) for key, value in records.items() if key.startswith(prefix)]
@@ -116,9 +115,9 @@ def _docker_networks(files: Files, copies: standby.Copies) -> list[DockerNetwork
 
 async def _record_again(files: Files, networks: list[DockerNetwork], say: Say) -> None:
     """Write the records that were deleted with this host, because Docker still has these networks."""
-    chosen = options.read(files)
-    async with closed_after(open_store(chosen["store"])) as store:
-        known = {network.id for network in await docker_networks(store, chosen["host"])}
+    here = files.read()
+    async with closed_after(open_store(here.store)) as store:
+        known = {network.id for network in await docker_networks(store, here.host)}
         for network in (network for network in networks if network.id not in known):
             try:
                 await write_docker(store, network)

@@ -15,11 +15,12 @@ from cryptography import x509
 
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
-from plait.cluster import options, services
+from plait.cluster import services
 from plait.cluster.admission.join_protocol import JOIN_PORT
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.machine import local_faults
+from plait.cluster.membership import OWN_PORT
 from plait.cluster.pki.certificates import DAY_S, is_signed_by, split_bundle
 from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, opened_store
@@ -56,7 +57,7 @@ async def certificates(facts: Facts) -> Results:
     for pair in pairs:
         for finding in judge(pair, files, now=time.time()):
             yield finding
-    if files is not None and len(options.managers(files)) == 2:
+    if files is not None and len(files.read().managers) == 2:
         yield Finding(faults.TWO_MANAGERS(), is_advice=True)
 
 
@@ -153,7 +154,7 @@ async def _closed_gossip(facts: Facts, kind: FaultKind, port: Opening, hosts: li
 async def managers(facts: Facts) -> Results:
     """The managers take connections for joining and renewals."""
     files = member_files(facts.config)
-    addresses = [] if files is None else options.managers(files)
+    addresses = [] if files is None else files.read().managers
     yield ", ".join(addresses) or "none: this host is no member of a 'plait cluster'"
     if closed := await _closed({each: each for each in addresses}, JOIN_PORT):
         fault = faults.MANAGER_CLOSED(port=JOIN_PORT, managers=some("manager", closed))
@@ -184,7 +185,7 @@ async def store(facts: Facts) -> Results:
         port = split_url(url).netloc.rpartition(":")[2]
         fault = faults.STORE_SILENT(url=url, error=facts.cluster)
         if files := member_files(facts.config):
-            is_own = etcd.service(files) == services.ETCD if files.is_manager else port == str(etcd.OWN_PORT)
+            is_own = etcd.service(files) == services.ETCD if files.is_manager else port == str(OWN_PORT)
             unit = "plait-etcd" if is_own else "etcd"
             fault = faults.ETCD_SILENT(url=url, error=facts.cluster, unit=unit)
         yield await firewall.lost_to_server(facts, fault, int(port)) if port.isdecimal() else Finding(fault)

@@ -200,12 +200,11 @@ async def _delete(context: Context, name: str) -> None:
     try:
         await context.intent.hosts.delete(name)
     except StoreDenied:
-        from plait.cluster import options
         from plait.cluster.admission.leaving import delete_by_manager
         from plait.cluster.files import Files
 
         # The command may name another store than that of this host's cluster.
-        if context.store_url != options.read(Files()).get("store"):
+        if context.store_url != Files().read().store:
             raise
         await delete_by_manager(Files(), name)
 
