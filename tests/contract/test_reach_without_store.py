@@ -54,6 +54,7 @@ class Hosts:
     def __init__(self, folder: Path) -> None:
         self.store, self._folder, self._port = MemoryStore(), folder, free_port()
         self.fronts = {host: FaultyStore(self.store) for host in ADDRESSES}
+        self.gossip: dict[str, gossip_plane.GossipReach] = {}
         self.records: dict[str, LiveHost] = {}
         self._tasks: dict[str, list[asyncio.Task[None]]] = {}
 
@@ -79,6 +80,7 @@ class Hosts:
         here = self.records[host] = LiveHost(name=host, vtep=ADDRESSES[host], public_key=opened.public_key)
         await self.store.commit([], [Put(keys.host(host), codec.encode(here))])
         opened.appear(here)
+        self.gossip[host] = opened.gossip
 
         async def follow_hosts() -> None:
             async for _ in opened.living():
@@ -132,6 +134,21 @@ async def test_stored_records_of_a_cut_off_host_do_not_count(hosts, owner, liste
     assert listener.received == [Announced(NEW)]
     hosts.fronts["a"].find()
     await hosts.until_stored(NEW)
+
+
+async def test_only_the_stored_records_count_of_a_host_that_uses_another_store(hosts, owner, listen) -> None:
+    hosts.fronts["a"].lose()
+    await owner.announce(NEW)
+    listener = listen(await hosts.start("b"), "n")
+    hosts.gossip["b"].follow_store("first", is_reached=True)
+    await listener.until_known(OLD, STAYS, NEW)
+    await listener.until_in_sync("n")
+    listener.received.clear()
+    hosts.gossip["a"].follow_store("recovered", is_reached=True)
+    await listener.until_known(OLD, STAYS)
+    hosts.gossip["a"].follow_store("first", is_reached=False)
+    await listener.until_known(OLD, STAYS, NEW)
+    assert listener.received == [Withdrawn("n", "new"), Announced(NEW)]
 
 
 async def test_stale_records_stay_void_when_the_store_returns_and_the_owner_restarts(

@@ -31,6 +31,8 @@ all_trials() {
     a_cluster_made_by_hand_is_taken_over
     up
     recovery_trials
+    up
+    split_trials
 }
 
 api_token() { on h1 <<<"plait api token create $1 --role member --lasts 1h"; }
@@ -220,7 +222,7 @@ a_host_is_shut_out() {
     on h4 <<<'ip netns add web-h4; plait port plug web-h4 --network web --netns web-h4'
     eventually h4 'ip netns exec web-h4 ping -c 1 -W 1 10.0.0.3'
     on h1 <<<'plait host delete h4 --force'
-    refused h4 'plait network list' denies
+    refused h4 'plait network create more' 'this host was removed'
     eventually h4 '! ip netns exec web-h4 ping -c 3 -W 1 10.0.0.3'
     eventually h2 "plait gossip members >members && ! grep -E '^h4 +alive' members"
     on h2 <<<'plait port delete web-h4; plait host delete h4'

@@ -140,7 +140,7 @@ the_stale_manager_joins() {
     local address
     eventually h1 'docker exec one sh -c :'
     on h1 <<<'docker run -d --name stale --network web --ip 10.0.0.200 nginx'
-    is_whole h2
+    within 60 "h2 finds h1" status_has h2 '^manager h1: the cluster is split'
     refused h3 "plait cluster join $(token_of h1)" "before the cluster's recovery"
     on h1 <<<"plait cluster join $(token_of h2); ls -d /var/lib/plait-etcd/data.before-*; [ ! -e /etc/plait/pki/ca.key ]"
     eventually h1 '! docker exec stale ping -c 1 -W 1 two'
@@ -163,13 +163,13 @@ two_of_three_managers_are_lost() {
 }
 
 the_lost_majority_returns() {
-    say "the two managers return, stop their etcds, and join again"
+    say "the two managers return, keep their store, and join again"
     local host
     boot h1 h4
     for host in h1 h4; do
-        within 240 "$host steps down" test ! -e "$place/$host/etc/plait/pki/ca.key"
+        within 240 "h2 finds $host" status_has h2 "^manager $host: the cluster is split"
+        [ -e "$place/$host/etc/plait/pki/ca.key" ]
     done
-    is_whole h2
     on h1 <<<"plait cluster join $(token_of h2); docker restart -t 0 one"
     on h4 <<<"plait cluster join $(token_of h2); plait cluster leave"
     is_whole h2
@@ -252,6 +252,7 @@ a_host_is_reinstalled() {
 
 the_only_manager_is_rolled_back() {
     say "the provider restores the manager h2 while h1 is off; h1 holds back, and recovers the lost rule"
+    eventually h2 '! grep -q admitted/h4 /var/lib/plait/standby/current.dump'
     take_snapshot h2
     change_policy h2 1005
     cut_power h2

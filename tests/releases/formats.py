@@ -149,9 +149,11 @@ def _released_copy(folder: Path) -> standby.Copy:
 
 
 def _write_copy(folder: Path) -> bytes:
+    from plait.cluster.recovery.standby_keeper import dated_copy
+
     copy = _released_copy(folder)
     items = {key: Item(value, 1) for key, value in {**copy.records, **copy.membership}.items()}
-    return standby.encode(Snapshot(copy.origin.revision, items), copy.origin)
+    return standby.encode(dated_copy(Snapshot(copy.origin.revision, items), copy.origin, None)[0])
 
 
 def _read_bundle(file: Path) -> Any:

@@ -143,12 +143,12 @@ class Session(Context):
 
     async def _by_store_or_agent(self, operation: Operation, values: Mapping[str, Any]) -> Result[Any]:
         from plait.cli.without_store import ImpatientStore, answer
-        from plait.store.api import StoreUnavailable
+        from plait.store.api import StoreDenied, StoreUnavailable
 
         self._around_store = lambda store: ImpatientStore(store, self)
         try:
             return await self._closing_store(operation.work(self, **values))
-        except StoreUnavailable as error:
+        except (StoreUnavailable, StoreDenied) as error:
             return await self._closing_store(answer(self, operation, values, error))
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:

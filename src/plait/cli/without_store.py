@@ -15,9 +15,10 @@ from plait.intent.errors import IntentError, NotFound, counted
 from plait.model.messages import Message
 from plait.operations.operation import Operation
 from plait.operations.results import Result
-from plait.store.api import Snapshot, Store, StoreUnavailable
-from plait.store.open import without_password
-from plait.tasks import until_one_ends
+from plait.store import keys
+from plait.store.api import Snapshot, Store, StoreDenied, StoreError, StoreUnavailable
+from plait.store.open import open_store, without_password
+from plait.tasks import closed_after, until_one_ends
 
 if TYPE_CHECKING:
     from plait.cli.session import Session
@@ -85,15 +86,23 @@ class ImpatientStore:
 
 
 async def answer(
-    session: "Session", operation: Operation, values: Mapping[str, Any], error: StoreUnavailable
+    session: "Session", operation: Operation, values: Mapping[str, Any], error: StoreError
 ) -> Result[Any]:
     """Return the result of an operation that has failed with `error`, from the agent; else raise an error."""
-    from plait.diagnose.agent_view import ViewStore
+    from msgspec.structs import replace
+
+    from plait.diagnose.agent_view import REJOIN, REMOVED, ViewStore
     from plait.intent import Intent
 
     subject, _, verb = operation.path.rpartition(" ")
     is_question = operation.path in _QUESTIONS or (subject in _IN_VIEWS and verb in ("list", "show"))
+    if isinstance(error, StoreDenied) and not await _is_removed(session.store_url):
+        raise error
     view = await _ask(session, probe=True, records=is_question)
+    if isinstance(error, StoreDenied):
+        if view is None or not is_question:
+            raise StoreDenied(REMOVED, REJOIN)
+        view = replace(view, reason=REMOVED)
     if view is None:
         raise error
     if not is_question:
@@ -119,6 +128,20 @@ async def answer(
             raise IntentError(lack, "run 'plait who PORT' on the destination's host")
         session.remark(f"plait: warning: {lack}, which may deny some of this")
     return result._replace(code=FROM_AGENT)
+
+
+async def _is_removed(url: str) -> bool:
+    """Whether the store of this host's cluster denies it a read, which it grants to every member."""
+    from plait.cluster.files import of_store
+
+    if of_store(url) is None:
+        return False
+    try:
+        async with closed_after(open_store(url)) as store:
+            await store.get([keys.SETTINGS])
+    except StoreError as error:
+        return isinstance(error, StoreDenied)
+    return False
 
 
 async def _ask(session: "Session", **request: bool) -> "AgentView | None":

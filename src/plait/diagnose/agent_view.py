@@ -18,6 +18,8 @@ from plait.store.memory import MemoryStore
 CALL = "without_store"
 RECOVERY = "start the store, or restore the connection to it"
 CLUSTER_RECOVERY = "start the managers, or run 'plait cluster recover' on one host if they are lost for good"
+REMOVED = "this host was removed from the cluster"
+REJOIN = "run 'plait cluster token' on a manager, and 'plait cluster join TOKEN' here"
 _HOSTS_SHOWN = 5
 
 
@@ -42,6 +44,8 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def remedy(self) -> str:
+        if self.reason == REMOVED:
+            return REJOIN
         return CLUSTER_RECOVERY if self.is_cluster else RECOVERY
 
     @property
@@ -50,7 +54,8 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
         hosts = [f"host {name} is silent{since_text(since)}" for name, since in sorted(self.silent.items())]
         if more := len(hosts[_HOSTS_SHOWN:]):
             hosts[_HOSTS_SHOWN:] = [f"and {more} more"]
-        return ", ".join([f"the store is unreachable{self.since_text}", *hosts])
+        cause = REMOVED if self.reason == REMOVED else f"the store is unreachable{self.since_text}"
+        return ", ".join([cause, *hosts])
 
     @property
     def since_text(self) -> str:
@@ -59,6 +64,9 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     def caveats(self) -> Iterator[str]:
         """Yield the limits of an answer from this view, and of the cluster meanwhile."""
         yield f"this answer is from the agent of {self.host}, which knows only its own part of the cluster"
+        if self.reason == REMOVED:
+            yield "its containers still run, but other hosts may shut it out, and then look dead from here"
+            return
         if self.has_gossip:
             yield "networks and rules are as old as the outage; hosts and endpoints are current, by gossip"
         else:

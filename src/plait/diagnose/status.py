@@ -58,6 +58,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     `unknown`: the others, while its agent does not run. `held`: why it does not follow this store, if so.
     `faulty`: the ports that are to be up, and are not. `has_store`: commands can change the store.
+    `is_split`: the cluster has a second store.
     """
 
     state: HostState
@@ -69,6 +70,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     unknown: int = 0
     faulty: tuple[FaultyPort, ...] = ()
     has_store: bool = True
+    is_split: bool = False
 
     @property
     def ports(self) -> int:
@@ -133,6 +135,8 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             lacks = f", and lacks {counted(held.ports, 'port')} of it" if held.ports else ""
             yield fault_kinds.STORE_NOT_ACCEPTED(reason=held.reason + lacks, host=state.host.name)
             yield from (fault_kinds.DUPLICATE_ADDRESS(address=address) for address in held.doubled)
+        elif self.is_split and state.health is None and state.agentless is None:
+            yield fault_kinds.MAY_FOLLOW_RIVAL(details=details)
         elif state.lost_by:
             yield fault_kinds.HOST_UNREACHABLE(hosts=" and ".join(state.lost_by), details=ports)
         elif state.health is not None:
@@ -251,8 +255,10 @@ async def overview(store: Store) -> Overview:
         *await service_problems(store, known, ports),
         *publication_problems(published.items, known, ports),
     )
+    is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
+    hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
     return Overview(
-        tuple(_host_overview(states[name], held.get(name), ports) for name in sorted(states)),
+        tuple(replace(host, is_split=is_split) for host in hosts),
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),

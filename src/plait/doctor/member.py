@@ -1,20 +1,25 @@
-"""The agent's precautions on a member of a `plait cluster`: standby copies, early renewals, and clones."""
+"""The agent's precautions on a member of a `plait cluster`: standby copies, renewals, splits and clones."""
 
 import asyncio
+import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING
 
 import structlog
 
 from plait.agent.driver import Driver
+from plait.agent.faults import STARTING
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.planes import ReachPlanes
 from plait.cluster import membership, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.machine import local_faults, machine
+from plait.cluster.recovery import rivals, terms
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
+from plait.intent.errors import some
 from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import LiveHost, ProblemReport
@@ -23,8 +28,12 @@ from plait.net.notify import Notifier
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError
+from plait.store.follow import Changes, Full, follow
 from plait.store.open import open_store
 from plait.tasks import closed_after, until_one_ends
+
+if TYPE_CHECKING:
+    from plait.reach.gossip.plane import GossipReach
 
 log = structlog.get_logger("plait.member")
 
@@ -38,6 +47,26 @@ def parts(driver: Driver) -> Iterator[Part]:
         yield StandbyCopies(driver, files)
         if files.folder == FOLDER:
             yield EarlyRenewals(driver)
+            yield OtherManagers(driver)
+        if driver.planes.gossip is not None:
+            _name_store_in_gossip(driver, driver.planes.gossip)
+
+
+def _name_store_in_gossip(driver: Driver, gossip: "GossipReach") -> None:
+    engine = driver.engine
+
+    def update(component: str) -> None:
+        if component == "store" and (known := driver.store.known) is not None:
+            state = engine.components.states.get("store", STARTING)
+            gossip.follow_store(known.id, is_reached=None if state == STARTING else state == "ok")
+
+    def report(hosts: frozenset[str]) -> None:
+        faults = [fault_kinds.FOREIGN_HOSTS(hosts=some("host", list(hosts)))] if hosts else []
+        engine.faults.set("foreign hosts", *faults)
+
+    gossip.on_foreign = report
+    engine.components.on_change(update)
+    update("store")
 
 
 class StandbyCopies(Part):
@@ -60,6 +89,7 @@ class StandbyCopies(Part):
                 self._report("")
                 with suppress(StoreError, OSError):
                     await self._store.commit([], [Delete(keys.standby(self._host))])
+                    await keeper.protect_former()
                     self._copies.set_aside()
             await self._pause()
 
@@ -89,18 +119,61 @@ class StandbyCopies(Part):
 
 
 class EarlyRenewals(Part):
-    """Starts the renewal while the store fails, which fixes certificates and finds a recovered manager."""
+    """Starts the renewal while the store fails or is split, which fixes certificates and chooses managers."""
 
     def __init__(self, driver: Driver) -> None:
         self._components = driver.engine.components
+        self._store = driver.store
+        self._is_split = False
 
     async def run(self) -> None:
+        await until_one_ends(self._renew(), self._follow_splits())
+
+    async def _follow_splits(self) -> None:
+        """Managers write the report again after each contact."""
+        async with aclosing(follow(self._store, keys.SPLITS)) as events:
+            async for event in events:
+                if isinstance(event, Changes) or (isinstance(event, Full) and event.items):
+                    self._is_split = True
+
+    async def _renew(self) -> None:
         async for retry in Retry(first_s=2 * CHECK_EVERY_S, last_s=20.0):
-            if self._components.states.get("store", "ok") == "ok":
+            was_split, self._is_split = self._is_split, False
+            if self._components.states.get("store", "ok") == "ok" and not was_split:
                 retry.succeeded()
             else:
                 with suppress(services.MachineError, OSError):  # The timer starts it later.
                     await asyncio.to_thread(services.begin, services.RENEWAL_RUN)
+
+
+class OtherManagers(Part):
+    """Looks for a manager of another term while the store fails, among the hosts of the standby copy."""
+
+    only_observes = True
+
+    def __init__(self, driver: Driver) -> None:
+        self._engine = driver.engine
+        self._host = driver.config.host
+        self._copies = Copies(driver.config.state_dir)
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(rivals.EVERY_S)
+            known = await asyncio.to_thread(self._read_copy) if self._lacks_store() else None
+            while known is not None and self._lacks_store():
+                faults = await rivals.faults_without_store(*known, rivals.fetch_terms)
+                self._engine.faults.set("other managers", *faults)
+                await asyncio.sleep(rivals.EVERY_S)
+            self._engine.faults.clear("other managers")
+
+    def _lacks_store(self) -> bool:
+        return self._engine.components.states.get("store", "ok") != "ok"
+
+    def _read_copy(self) -> tuple[terms.Term, dict[str, str]] | None:
+        if (copy := self._copies.read_current()) is None:
+            return None
+        records = {**copy.records, **copy.membership}
+        return terms.term_in(records), rivals.missing_hosts(records, self._host, time.time())
 
 
 async def wait_while_cloned(config: Config, address: str) -> None:

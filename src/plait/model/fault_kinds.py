@@ -32,6 +32,18 @@ ETCD_NEARLY_FULL = FaultKind(
     "its database has {size} MiB of at most {quota} MiB",
     "free some disk space there, or raise its quota as docs/how-to/etcd.md says",
 )
+SPLIT = FaultKind(
+    "cluster-split",
+    "the cluster is split, because {rival} runs a second store beside that of {managers}",
+    "run 'plait cluster token' on the side that stays; to keep {managers}, run '{come}' on {rival} and its "
+    "hosts; to keep {rival}, run '{go}' on {hosts}; --dry-run shows the changes that are lost",
+)
+LOST_CHANGE = FaultKind(
+    "change-lost",
+    "{title} was {action} in a former store, which {host} keeps in {file}",
+    "repeat the change, or run 'plait cluster accept-losses'",
+    subject="{title}",
+)
 CLONE = _warning("clone", "a machine has a copy of another host's identity", "run 'plait doctor' there")
 UNCODED = FaultKind(
     "other", "an older agent, or the driver of Kubernetes or OpenStack, reports it", "see 'plait status'"
@@ -74,6 +86,12 @@ AGENT_DOWN = FaultKind(
     layout="{text}; {remedy}",
 )
 HOST_DEAD = FaultKind("host-dead", "not alive{details}", "start its agent, or {alternative}")
+MAY_FOLLOW_RIVAL = FaultKind(
+    "host-split-off",
+    "it does not report to this store{details}, and may follow the other one",
+    "end the split first",
+    explained_by=(SPLIT.code,),
+)
 SWITCH_NOT_SET_UP = FaultKind(
     "switch-not-set-up",
     "its agent runs, but could not set up the switch yet",
@@ -122,6 +140,17 @@ FLOWS_UNSAVED = _warning(
     "flows-unsaved",
     "its flows can't be saved ({reason}), so its switch needs the agent to restart",
     "free some space at {folder}",
+)
+OTHER_MANAGER = FaultKind(
+    "other-manager",
+    "it can't use its own store, but {manager} runs another one of this cluster",
+    "to follow that, run 'plait cluster token' on {manager}, and '{command}' here",
+)
+FOREIGN_HOSTS = FaultKind(
+    "hosts-of-other-store",
+    "it ignores the announcements of {hosts} with another store",
+    "join the hosts of one side to the other ('plait cluster join')",
+    explained_by=(SPLIT.code,),
 )
 NEWER_COPY = _warning(
     "standby-newer",

@@ -29,6 +29,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: its version of
     Plait needs no right to other hosts' records, and never gets it back. `proven_key`: a hash of the key
     with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
+    `mesh_pin`: the address and the public key that are this host's in the mesh.
     """
 
     kind: ClassVar[str] = "admission"
@@ -43,6 +44,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     is_manager: bool = False
     is_limited: bool = False
     proven_key: str = ""
+    mesh_pin: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -70,7 +72,7 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `former_authorities`: the fingerprints of the CAs that the cluster had before. `source`, `revision` and
     `digest` identify the copy that it used, unless the operator chose to lose changes. `lost`: the managers
-    that it shut out.
+    that it shut out. `id` distinguishes two recoveries of one term.
     """
 
     term: int = 0
@@ -79,6 +81,13 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     revision: int = 0
     digest: str = ""
     lost: tuple[str, ...] = ()
+    id: str = ""
+
+    def is_same_as(self, other: "Recovery") -> bool:
+        """Earlier versions write no id, and drop that of a later one."""
+        if self.id and other.id:
+            return self.id == other.id
+        return msgspec.structs.replace(self, id=other.id) == other
 
 
 def enforces_roles(version: str) -> bool:

@@ -1,6 +1,7 @@
 """The mesh: encrypted connections between hosts, below the tunnels. Each host has one address in it."""
 
 import binascii
+from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
 from ipaddress import ip_address
 from typing import ClassVar
@@ -99,6 +100,23 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     def identity(self) -> str:
         """The text that distinguishes two machines of one name, however often their keys change."""
         return self.first_key or self.public_key
+
+    @property
+    def address_and_key(self) -> tuple[str, str]:
+        """The two values that only one host may have."""
+        # Base64 has several spellings of one key.
+        key = binascii.b2a_base64(binascii.a2b_base64(self.public_key), newline=False)
+        return self.address, key.decode()
+
+
+def holders(records: Sequence[MeshHost], *rights: Mapping[str, Collection[str]]) -> dict[str, str]:
+    """Return the host that holds each address and key in `records`.
+
+    `rights` have values by host, the strongest first. Without any right, the first record holds a value.
+    """
+    claims = [(value, record.name) for record in records for value in record.address_and_key]
+    rightful = [(value, host) for right in rights for value, host in claims if value in right.get(host, ())]
+    return dict(reversed((*rightful, *claims)))
 
 
 class KeyRequest(Entity, frozen=True, kw_only=True, gc=False):

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from plait.model.entities import LiveHost
 from plait.reach.api import Place, Reach
@@ -17,10 +17,14 @@ from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.hosts import Living
 from plait.reach.refusals import Refusals
+from plait.reach.screening import HostScreen
 from plait.reach.several_planes import JoinedReach
 from plait.reach.store_behind import StoreBehind
 from plait.reach.watch import WatchReach
 from plait.store.api import Store
+
+if TYPE_CHECKING:
+    from plait.reach.gossip.plane import GossipReach
 
 
 class Plane(StrEnum):
@@ -66,7 +70,7 @@ class Opened:
     """An opened plane, or all chosen planes as one. Use its `living` from now on.
 
     `inspect`: its queries for people, by name. `appear` has to get this host's record, which other hosts
-    need. `declare_whole`: see `StoreBehind`.
+    need. `declare_whole`: see `StoreBehind`. `screen` filters `living`.
     """
 
     plane: Reach
@@ -75,10 +79,17 @@ class Opened:
     appear: Callable[[LiveHost], None] = lambda here: None
     public_key: str = ""
     declare_whole: Callable[[], None] = lambda: None
+    gossip: "GossipReach | None" = None
+    screen: HostScreen = field(default_factory=HostScreen)
 
 
 def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
     """Open the `chosen` planes, at least one."""
+    opened = _open_all(chosen, options)
+    return replace(opened, living=opened.screen.around(opened.living))
+
+
+def _open_all(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
     options = replace(options, chosen=frozenset(chosen))
     opened: dict[str, Opened] = {}
     for name in (name for name in _OPENERS if name in chosen):
@@ -106,7 +117,8 @@ def open_reach(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
             declare_whole=opened[Plane.GOSSIP].declare_whole,
         )
     public_key = "".join(each.public_key for each in opened.values())
-    return Opened(joined, options.living, inspect, appear, public_key)
+    gossip = opened[Plane.GOSSIP].gossip if Plane.GOSSIP in opened else None
+    return Opened(joined, options.living, inspect, appear, public_key, gossip=gossip)
 
 
 def _open_gossip(options: PlaneOptions) -> Opened:
@@ -125,7 +137,13 @@ def _open_gossip(options: PlaneOptions) -> Opened:
         is_alone=Plane.WATCH not in options.chosen,
     )
     return Opened(
-        plane, plane.living, {"gossip": plane.report}, plane.appear, plane.public_key, plane.declare_whole
+        plane,
+        plane.living,
+        {"gossip": plane.report},
+        plane.appear,
+        plane.public_key,
+        plane.declare_whole,
+        gossip=plane,
     )
 
 

@@ -290,6 +290,14 @@ problems = KeyPattern[str]("problems/{reporter}")
 """The problems that a program without a host reports, under its lease."""
 PROBLEMS = problems.prefix()
 
+split = KeyPattern[str]("problems/split/{manager}")
+"""A manager of another term that answers; under a lease."""
+SPLITS = split.prefix()
+
+loss = KeyPattern[str, str]("problems/lost/{store}/{change}")
+"""A change of policy in a former store that this one lacks, by a digest of its result; without a lease."""
+LOSSES = loss.prefix()
+
 mesh_host = KeyPattern[str]("mesh/{name}")
 """A host's part in the mesh: public keys, endpoints and address. It lasts as long as the host is known."""
 MESH = mesh_host.prefix()
@@ -377,6 +385,14 @@ SETTINGS = CLUSTER + "settings"
 
 RECOVERY = CLUSTER + "recovery"
 """The last `plait cluster recover`."""
+
+fork = KeyPattern[str]("cluster/fork/{store}")
+"""The point at which a recovery has left a former store."""
+FORKS = fork.prefix()
+
+fork_policy = KeyPattern[str, int]("cluster/fork-policy/{store}/{part}")
+"""Digests of that store's policy at that point."""
+FORK_POLICIES = fork_policy.prefix()
 
 etcd_version = KeyPattern[str]("cluster/etcd/{host}")
 """The version of a manager's etcd, which newer servers report only to administrators."""

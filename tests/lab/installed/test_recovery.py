@@ -59,7 +59,8 @@ def test_a_member_recovers_the_cluster_and_the_former_manager_joins_it(boot: Boo
 
     h1.shell(f"systemctl start {SERVICES}")
     assert "before the cluster's recovery" in refusal(h2, f"plait cluster join {former}")
-    h1.shell(f"{invitation} --no-docker; ls /var/lib/plait-etcd/data.before-*/member")
+    said = h1.shell(f"{invitation} --no-docker; ls /var/lib/plait-etcd/data.before-*/member")
+    assert [line for line in said.splitlines() if "lost: " in line] == ["lost: network late was created"]
     assert (networks(h1), h1.path("/etc/plait/pki/ca.key").exists()) == (["web"], False)
 
 
@@ -81,8 +82,34 @@ def test_a_cluster_at_the_usual_ports_gets_a_manager_that_recovers_it_for_a_memb
     assert "//192.0.2.2:2379?" in h3.path("/etc/plait/cluster.toml").read_text()
 
     assert "'plait cluster join TOKEN'" in refusal(h1, "plait cluster renew")
-    h1.shell(f"ls /var/lib/etcd/plait.before-*/member; plait cluster join {token_of(h2)} --no-docker")
+    h1.shell(f"plait cluster join {token_of(h2)} --no-docker; ls /var/lib/etcd/plait.before-*/member")
     assert networks(h1) == ["meanwhile"]
+
+
+@pytest.mark.slow
+def test_a_majority_keeps_its_store_and_takes_back_a_manager_that_has_recovered_alone(boot: Boot) -> None:
+    h1, h2, h3 = boot(), boot(), boot()
+    token = init(h1, "--address 192.0.2.1")
+    join(h2, "h2", token)
+    join(h3, "h3", token)
+    h2.shell(KEEP_COPY)
+    h1.shell("ip link set port2 nomaster")
+    h2.shell("plait cluster recover; plait network create alone")
+    h1.shell("ip link set port2 master switch")
+    wait_until(lambda: "cluster is split" in h2.run("plait", "status").stdout, "h2 finds h1", timeout_s=90)
+    assert "'plait cluster join TOKEN'" in refusal(h3, "plait cluster demote")
+
+    h3.shell("plait cluster renew; [ -e /etc/plait/pki/ca.key ]; ! grep 192.0.2.2: /etc/plait/cluster.toml")
+    assert "'plait cluster join TOKEN'" in refusal(h3, "plait cluster demote")
+    assert "run 'plait cluster join --force TOKEN' on h2" in h3.run("plait", "status").stdout
+    back = token_of(h1)
+    assert "would lose: network alone was created" in join(h2, "h2", back, "--force --dry-run")
+    assert "lost: network alone was created" in join(h2, "h2", back, "--force")
+    assert (sorted(members(h1)), h2.path("/etc/plait/pki/ca.key").exists()) == (["h1", "h3"], False)
+    assert "network alone was created" in h2.shell("plait cluster accept-losses")
+
+    h1.shell("plait host delete h2")
+    assert "this host was removed" in refusal(h2, "plait status")
 
 
 @pytest.mark.slow

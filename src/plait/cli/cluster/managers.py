@@ -108,7 +108,7 @@ def invite(
     from plait.cluster.admission import admission
     from plait.cluster.admission.join_protocol import JOIN_PORT
     from plait.cluster.admission.tokens import Token
-    from plait.cluster.etcd import etcd
+    from plait.cluster.etcd.etcd_members import open_members
     from plait.cluster.files import Files
     from plait.cluster.pki import certificates
     from plait.model.domains import is_public
@@ -116,7 +116,8 @@ def invite(
     files = Files()
 
     async def work() -> str:
-        async with etcd.store(files) as store:
+        async with open_members(files) as members:
+            store = (await members.choose()).store
             return await admission.permit(
                 store, expires_at=time.time() + lasts_s, uses=uses, for_managers=for_managers
             )

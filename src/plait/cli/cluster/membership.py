@@ -1,6 +1,7 @@
 """`plait cluster`: its commands that add, move and remove this host, and the cleanup with the package."""
 
 import os
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -29,7 +30,7 @@ from plait.cli.cluster.steps import (
 from plait.cli.commands import local_command
 from plait.cli.session import Session
 from plait.model.mesh import INTERNET_MTU_BYTES, NEW_NETWORK
-from plait.operations.cluster.membership import encrypt, members
+from plait.operations.cluster.membership import accept_losses, encrypt, members
 from plait.operations.results import named
 
 if TYPE_CHECKING:
@@ -132,6 +133,9 @@ def init(
 
 @local_command('plait cluster join "$TOKEN"')
 @token_argument
+@click.option(
+    "--force", is_flag=True, help="On a member, give up a recovery and return to a manager from before it."
+)
 @name_option
 @address_option
 @_no_docker
@@ -140,6 +144,7 @@ def init(
 def join(
     session: Session,
     token: str,
+    force: bool,
     name: str | None,
     address: tuple[str, ...],
     leaves_docker: bool,
@@ -150,6 +155,7 @@ def join(
 
     On a member, this follows the manager of TOKEN and keeps all endpoints: run it after 'plait cluster
     recover', or after 'set-address' on the only manager. On a clone of a host's disk, it creates a new host.
+    In a split cluster, --dry-run lists the changes of policy that this host's side would lose.
     """
     from plait.cli.cluster import mesh_options
     from plait.cluster import docker, options, starting
@@ -160,6 +166,7 @@ def join(
     from plait.cluster.machine import addresses, local_faults
     from plait.cluster.recovery import returning
     from plait.cluster.recovery.standby import Copies
+    from plait.store.api import StoreError
 
     files, host, read = Files(), name or hostname(), tokens.parse(token)
     if files.is_manager and not files.is_member:
@@ -176,11 +183,13 @@ def join(
             run(join_protocol.authority(read))
             carry_out([_forget_original(files)], is_dry=is_dry)
         if files.is_member and not is_clone:
-            if not is_dry:
-                run(returning.return_to(files, read, Copies(options_with({}).state_dir), say))
+            follow = returning.preview if is_dry else returning.return_to
+            run(follow(files, read, Copies(options_with({}).state_dir), say, is_forced=force))
             host, may_manage = member_name(files), False
-            if joining.is_of(files, read):  # A dry run has not followed a new CA.
-                may_manage = run(is_promotion_due(files, read.secret))
+            # A dry run has not followed a new CA, and its store may be lost.
+            if joining.is_of(files, read):
+                with suppress(*([StoreError] if is_dry else [])):
+                    may_manage = run(is_promotion_due(files, read.secret))
             carry_out([starting.start_agent()], is_dry=is_dry)
         else:
             carry_out([starting.check_switch()], is_dry=is_dry)
@@ -306,7 +315,7 @@ def uninstall() -> None:
 
 
 _COMMANDS = (
-    *(init, join, managers.token, members, set_address, recover),
+    *(init, join, managers.token, members, set_address, recover, accept_losses),
     *(managers.promote, managers.demote, managers.etcdctl, managers.replace_authority),
     *(encrypt, firewall.firewall, leave, uninstall),
     *(managers.renew, managers.serve, managers.update_units, managers.etcd_versions),

@@ -41,7 +41,8 @@ def recover(
     """Make this host the only manager, after most managers or their data were lost for good.
 
     Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
-    answer are deleted with their containers' ports, and can join again.
+    answer are deleted with their containers' ports, and can join again. If they were only cut off, the
+    cluster is split, and 'plait status' shows how to end that.
     """
     from plait.cluster import docker, services
     from plait.cluster.admission.admission import check_name
@@ -69,8 +70,11 @@ def recover(
                 files, address, session.store_url, recovery_plan.settings_of(copy).encryption
             )
             say("check that the managers are lost")
+            replaced = copies.read_current() if force and before.is_member else None
             plan = run(
-                recovery_plan.decide(files, copy, host=host, own=own, is_forced=force, is_own_copy=not file)
+                recovery_plan.decide(
+                    files, copy, host=host, own=own, is_forced=force, is_own_copy=not file, replaced=replaced
+                )
             )
         _describe(plan)
         carry_out(recovering.Recoverer(files, plan).steps(), is_dry=is_dry)
@@ -89,11 +93,16 @@ def recover(
 
 
 def _describe(plan: "Plan") -> None:
+    from plait.cluster.recovery.history import changes_between, history_of
+
     made_at = plan.copy.origin.made_at
     when = (
         time.strftime(", and was written at %Y-%m-%d %H:%M:%S %Z", time.localtime(made_at)) if made_at else ""
     )
     say(f"the copy has {len(plan.copy.records)} records{when}")
+    for fork in plan.forks[:1]:
+        for change in changes_between(history_of(plan.copy).policy, fork.policy):
+            say(f"the copy lacks a change: {change}")
     for host in plan.recovery.lost:
         fate = (
             "does not answer, and is removed from the managers"

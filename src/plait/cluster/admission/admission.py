@@ -103,8 +103,9 @@ async def admit(
             raise NotPermitted(
                 asked.lack_of_room, "free some disk space, or join with a token that is not for managers"
             )
+        pin = known.mesh_pin if known else ()
         writes = [
-            Put(admission_key, encode(admission)),
+            Put(admission_key, encode(msgspec.structs.replace(admission, mesh_pin=pin))),
             *(() if is_repeated else _count_use(token_key, permit)),
         ]
         compares = [
@@ -173,6 +174,13 @@ async def returned(
         return Plan(None, (KeyAt(key, items[key].revision),), writes)
 
     await carry_out(store, make, f"host {host!r}")
+
+
+async def check_token(store: Store, secret: str, now: float) -> None:
+    """Raise NotPermitted unless the token would admit a host. This is no use of it."""
+    key = keys.permit(tokens.digest(secret))
+    if _valid_token((await store.get([key])).items.get(key), now).uses == 0:
+        raise _invalid_token()
 
 
 async def check_key(store: Store, asked: AskToRevive) -> None:

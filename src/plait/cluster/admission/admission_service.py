@@ -17,11 +17,12 @@ from typing import assert_never
 import msgspec
 import structlog
 
-from plait.cluster.admission import admission, join_protocol
+from plait.cluster.admission import admission, join_protocol, pins
 from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
     AskForAuthority,
+    AskForHistory,
     AskToDelete,
     AskToJoin,
     AskToRenew,
@@ -31,7 +32,7 @@ from plait.cluster.admission.join_protocol import (
     Deleted,
     Refused,
 )
-from plait.cluster.etcd import learners
+from plait.cluster.etcd import learners, managing
 from plait.cluster.etcd.etcd import by_voter, service
 from plait.cluster.etcd.etcd_members import EtcdMember, EtcdMembers
 from plait.cluster.etcd.reports import Reports
@@ -39,6 +40,10 @@ from plait.cluster.etcd.users import Users
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
+from plait.cluster.recovery import standby
+from plait.cluster.recovery.history import History, history_of
+from plait.cluster.recovery.rivals import RivalSearch
+from plait.cluster.services import MachineError
 from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError
@@ -46,14 +51,15 @@ from plait.model.checks import Invalid
 from plait.model.domains import is_public
 from plait.model.mesh import endpoint
 from plait.net.notify import Notifier
+from plait.store import keys
 from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.manager")
 
 MAX_CONNECTIONS = 256
 
-_StoreQuestion = AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete
-_Answer = Authorities | Admitted | Authority | Deleted | Refused
+_StoreQuestion = AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete | AskForHistory
+_Answer = Authorities | Admitted | Authority | Deleted | History | Refused
 
 
 class Manager:
@@ -76,6 +82,9 @@ class Manager:
         unit = service(files).removesuffix(".service")
         self._users_of = partial(Users, etcd_port=etcd_port, unit=unit, turn=asyncio.Lock())
         self._connections = 0
+        name = certificates.common_name(files.server.certificate.read_bytes())
+        self._host = name.removeprefix(certificates.MANAGER)
+        self._rivals = RivalSearch(members.own.store, self._host)
 
     async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
         """Serve, and reconcile this manager's etcd, until cancelled. Raises OSError if the port is in use."""
@@ -93,6 +102,8 @@ class Manager:
             tasks.create_task(self._users_of(own.store, own.admin).run(), name="users")
             tasks.create_task(Reports(own.store).run(), name="reports")
             tasks.create_task(learners.remove_abandoned(own.store, own.admin), name="learners")
+            tasks.create_task(pins.keep_pinned(own.store), name="pins")
+            tasks.create_task(self._rivals.run(), name="rivals")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
@@ -116,13 +127,16 @@ class Manager:
         try:
             question = msgspec.json.decode(line, type=AskAuthorities | _StoreQuestion)
             if isinstance(question, AskAuthorities):
-                return Authorities(self._files.authorities.read_text(), time.time(), self._files.recovery())
+                if question.greeting is not None:
+                    self._rivals.receive(question.greeting, time.time())
+                trusted = self._files.authorities.read_text()
+                return Authorities(trusted, time.time(), self._files.recovery(), self._host)
             return await self._answer_from(await self._members.choose(), question, writer, address)
         except (msgspec.DecodeError, UnicodeDecodeError):
             return Refused(
                 "the manager can't parse the request: does this host run another version of Plait?"
             )
-        except (IntentError, Invalid) as error:
+        except (IntentError, Invalid, MachineError) as error:
             log.info("refused a host", at=address, why=str(error))
             return Refused(str(error))
         except StoreError as error:
@@ -149,6 +163,10 @@ class Manager:
                 await admission.delete(member.store, host, asked_by=_authenticated_host(writer))
                 log.info("deleted a host for a member", host=host, member=_authenticated_host(writer))
                 return Deleted(host)
+            case AskForHistory(secret=secret):
+                await admission.check_token(member.store, secret, time.time())
+                snapshot = await member.store.snapshot(keys.ROOT)
+                return await asyncio.to_thread(lambda: history_of(standby.copy_of(snapshot)))
             case never:
                 assert_never(never)
 
@@ -175,6 +193,12 @@ class Manager:
         await admission.returned(
             member.store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
         )
+        if asked.returns and host != self._host:
+            await managing.forget_voter(member.store, member.admin, host)
+        # A recovery accepts no host in advance that could reach its store by chance (`recovering.py`).
+        marks = await member.store.get([keys.RECOVERY, keys.written(host), keys.accepted(host)])
+        if asked.returns or marks.items.keys() == {keys.RECOVERY}:
+            await acceptance.accept(member.store, [host])
         return await self._admission_response(member, host, asked.request, signer=signer)
 
     async def _admission_response(

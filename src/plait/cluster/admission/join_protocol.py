@@ -10,14 +10,16 @@ import errno
 import ssl
 import time
 from contextlib import suppress
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import msgspec
 
 from plait.cluster.admission.tokens import Token
 from plait.cluster.files import Paths
 from plait.cluster.pki import certificates
+from plait.cluster.recovery.history import History
 from plait.input_file import load_key_pair
+from plait.model import checks
 from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text
 
@@ -25,6 +27,7 @@ JOIN_PORT = 7950
 """The TCP port on which managers listen."""
 MAX_BYTES = 1 << 16
 """The maximum size of a request or a response."""
+_MAX_HISTORY_BYTES = 64 << 20
 WITHIN_S = 10.0
 GREETS_WITHIN_S = 5.0
 CLOCKS_AGREE_S = certificates.TOLERANCE_S
@@ -34,8 +37,28 @@ class Question(msgspec.Struct, frozen=True, tag_field="ask", forbid_unknown_fiel
     """A host's request. Newer versions may add fields."""
 
 
+class Greeting(msgspec.Struct, frozen=True):
+    """A manager's name and the JSON of its term, for a host that may be another term's (`rivals.py`)."""
+
+    host: str
+    term: bytes
+    sent_at: Annotated[int, msgspec.Meta(ge=0, lt=1 << 36)]
+    signature: bytes = b""
+
+    def __post_init__(self) -> None:
+        checks.name(self.host, "host")
+
+
 class AskAuthorities(Question, frozen=True, tag="authorities"):
     """A request for the cluster's CA certificates and the manager's time."""
+
+    greeting: Greeting | None = None
+
+
+class AskForHistory(Question, frozen=True, tag="history"):
+    """A request for the names and digests of the store's policy, with the secret of a valid token."""
+
+    secret: str
 
 
 class AskToJoin(Question, frozen=True, tag="join"):
@@ -59,12 +82,14 @@ class AskToRenew(Question, frozen=True, tag="renew"):
     """A request for a new certificate, from a member that authenticates with its old one.
 
     Without a CSR in `request`, the member asks only for the rest of the response. `trusts` has the
-    fingerprints of the CAs that the member trusts. For `is_limited`, see `Admission`.
+    fingerprints of the CAs that the member trusts. For `is_limited`, see `Admission`. A member that
+    `returns` comes from another term: it accepts this store, and has no etcd of it.
     """
 
     request: str = ""
     trusts: tuple[str, ...] = ()
     is_limited: bool = False
+    returns: bool = False
 
 
 class AskToRevive(Question, frozen=True, tag="revive"):
@@ -98,6 +123,7 @@ class Authorities(msgspec.Struct, frozen=True):
     certificates: str
     now: float
     recovery: Recovery = Recovery()
+    host: str = ""
 
 
 class Admitted(msgspec.Struct, frozen=True):
@@ -150,14 +176,14 @@ class NoAnswer(NotAdmitted):
     """This manager did not answer, but another one may."""
 
 
-A = TypeVar("A", Authorities, Admitted, Authority, Deleted)
+A = TypeVar("A", Authorities, Admitted, Authority, Deleted, History)
 
 
-async def ask_unverified(address: str, port: int) -> Authorities:
+async def ask_unverified(address: str, port: int, greeting: Greeting | None = None) -> Authorities:
     """Return the answer of a manager that is not authenticated. Raises NotAdmitted."""
     unproven = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unproven.check_hostname, unproven.verify_mode = False, ssl.CERT_NONE
-    return await _exchange(address, port, unproven, AskAuthorities(), Authorities)
+    return await _exchange(address, port, unproven, AskAuthorities(greeting), Authorities)
 
 
 async def authority(token: Token) -> str:
@@ -203,10 +229,10 @@ async def ask(
 
 async def _exchange(address: str, port: int, context: ssl.SSLContext, question: Question, kind: type[A]) -> A:
     at = endpoint_text(address, port)
-    writer = None
+    writer, limit = None, _MAX_HISTORY_BYTES if kind is History else MAX_BYTES
     try:
         async with asyncio.timeout(WITHIN_S):
-            reader, writer = await asyncio.open_connection(address, port, ssl=context, limit=MAX_BYTES)
+            reader, writer = await asyncio.open_connection(address, port, ssl=context, limit=limit)
             writer.write(msgspec.json.encode(question) + b"\n")
             answer = await reader.readline()
         return _decode_response(answer, kind, at)

@@ -112,6 +112,9 @@ class Leaver:
         """Raise MachineError if the managers don't answer, unless the leave is forced."""
         try:
             yield
+        except managing.TwoClusters:
+            if not self.is_forced:
+                raise
         except (StoreError, admission.NotPermitted) as error:
             if not self.is_forced:
                 raise MachineError(

@@ -30,6 +30,7 @@ _EARLIER_DATA = Path("/var/lib/etcd/plait")
 PACKAGED = Path("/usr/lib/plait/etcd")
 _USER = "plait-etcd"
 LEAST_FREE_BYTES = 512 << 20
+_LISTS_WITHIN_S = 3.0
 _READY_WITHIN_S = 30.0
 _ONLY_MANAGERS = "ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
 """Roles don't apply between etcd's members. Only the managers' certificates name this address."""
@@ -327,6 +328,19 @@ def _servers(files: Files) -> list[str]:
 
 def _tls(files: Files) -> Tls:
     return Tls(files.authorities, files.administrator.certificate, files.administrator.key)
+
+
+async def members_at(files: Files, address: str) -> list[Member]:
+    """Return the members that one etcd knows, which needs no quorum; none if it does not answer."""
+    with suppress(StoreError, TimeoutError):
+        async with administration(files, endpoint(files, address)) as admin, asyncio.timeout(_LISTS_WITHIN_S):
+            return await admin.members()
+    return []
+
+
+def is_one_cluster(members: Sequence[Member], others: Sequence[Member]) -> bool:
+    """A member's id is a hash of its cluster's token, which each recovery changes."""
+    return not {member.id for member in members}.isdisjoint(member.id for member in others)
 
 
 async def voters(admin: EtcdAdmin) -> list[str]:

@@ -6,7 +6,7 @@ A new member has no vote until it has caught up with the leader (etcd's guide, "
 import asyncio
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
@@ -22,8 +22,9 @@ from plait.cluster.membership import OWN_DATA
 from plait.cluster.pki import certificates
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
+from plait.model.mesh import endpoint
 from plait.net.netlink import device_with_address
-from plait.store.api import StoreDenied, StoreError, StoreUnavailable
+from plait.store.api import Store, StoreDenied, StoreError, StoreUnavailable
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.open import open_store
 
@@ -39,6 +40,10 @@ _TOO_EARLY = (
     "not enough started members",
 )
 """etcd's transient errors (api/v3rpc/rpctypes/error.go)."""
+
+
+class TwoClusters(MachineError):
+    """A manager that this host knows runs the etcd of another term."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +196,7 @@ async def demote(files: Files, name: str) -> None:
     `name` may also be the address of its etcd.
     """
     ensure_administrator(files)
+    await _refuse_two_clusters(files, files.read().managers)
     async with etcd.store(files) as store, etcd.administration(files) as admin:
         members, managers = await admin.members(), await admission.managers(store)
         hosts = {member: learners.host_of(member, members, managers) for member in members}
@@ -209,13 +215,37 @@ async def demote(files: Files, name: str) -> None:
                 f"host {name!r} is not a manager: the managers are {', '.join(sorted(hosts.values()))}"
             )
     # Send the request to the other members, because a member that removes itself stops before it answers.
-    async with etcd.administration(files, *await reaching.choose(files, staying)) as admin:
+    servers = await reaching.choose(files, staying)
+    await _refuse_two_clusters(files, {endpoint(server)[0] for server in servers} - set(here.managers))
+    async with etcd.administration(files, *servers) as admin:
         for member in matching:
             await _remove_member(admin, member)
     await reaching.follow(files, staying)
     async with etcd.store(files) as store:
         for host in {name, *map(hosts.__getitem__, matching)} & {manager.host for manager in managers}:
             await admission.resigned(store, host)
+
+
+async def _refuse_two_clusters(files: Files, managers: Collection[str]) -> None:
+    """Raise TwoClusters unless all of these that answer are in one cluster, with this host's etcd."""
+    addresses = [starting.LOOPBACK, *managers] if managers and files.read().is_voter else list(managers)
+    lists = await asyncio.gather(*(etcd.members_at(files, address) for address in addresses))
+    answers = [(address, members) for address, members in zip(addresses, lists, strict=True) if members]
+    for address, members in answers[1:]:
+        if not etcd.is_one_cluster(answers[0][1], members):
+            raise TwoClusters(
+                f"the manager at {address} runs another store since a recovery: run 'plait cluster token' on "
+                "the side that stays, and 'plait cluster join TOKEN' on the other, as 'plait status' shows"
+            )
+
+
+async def forget_voter(store: Store, admin: EtcdAdmin, host: str) -> None:
+    """Remove a manager that has given up its etcd for another term's. Raises MachineError, StoreError."""
+    if await admission.is_manager(store, host):
+        for member in await admin.members():
+            if member.name == host:
+                await _remove_member(admin, member)
+        await admission.resigned(store, host)
 
 
 async def _remove_member(admin: EtcdAdmin, member: Member) -> None:

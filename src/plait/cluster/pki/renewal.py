@@ -25,7 +25,7 @@ from plait.cluster.machine import addresses
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
-from plait.cluster.recovery import returning
+from plait.cluster.recovery import following
 from plait.cluster.services import MachineError
 from plait.cluster.steps import carry_out
 from plait.store import keys
@@ -40,7 +40,7 @@ async def renew(files: Files, now: float) -> None:
     was_invalid = not _is_usable(files, files.host, now)
     if files.is_manager:
         sign_own(files, now)
-    await returning.follow_recovery(files)
+    await following.follow_recovery(files)
     if not _is_usable(files, files.host, now):
         await _replace_invalid_certificate(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
@@ -58,9 +58,10 @@ async def renew(files: Files, now: float) -> None:
         question = AskToRenew(certificates.request(key).decode(), trusts=joining.trusted_by(files))
         admitted = await joining.ask_any(files, question, Admitted)
         files.host.write(Identity(admitted.certificate.encode(), key))
+    managers = await following.of_term(files, response.by_manager, response.recovery)
     # A client that etcd refuses reads its certificate again by itself. That is the case at a boot, when a
     # restart of the agent would fail the containers that Docker is starting.
-    if await reaching.follow(files, response.by_manager) or (is_due and not was_invalid) or is_new:
+    if await reaching.follow(files, managers) or (is_due and not was_invalid) or is_new:
         services.restart_running(services.AGENT, services.API)
     await _follow_encryption(files, response.encryption)
 

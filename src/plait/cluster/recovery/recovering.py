@@ -18,6 +18,7 @@ from plait.cluster.etcd.users import Users
 from plait.cluster.files import Files, write
 from plait.cluster.machine import addresses, machine
 from plait.cluster.pki import certificates
+from plait.cluster.recovery.history import fork_records
 from plait.cluster.recovery.recovery_plan import Plan, members
 from plait.cluster.steps import Step
 from plait.intent.cluster.hosts import Hosts
@@ -26,6 +27,7 @@ from plait.intent.cluster.silent_hosts import note_silence
 from plait.intent.errors import InUse, NotFound
 from plait.model import formats
 from plait.model.codec import encode
+from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Delete, Put, Store
 from plait.store.identity import StoreIdentity
@@ -89,7 +91,9 @@ class Recoverer:
         files.authority.write(certificates.Identity("".join(plan.authorities).encode(), plan.key))
         files.next_authority.unlink(missing_ok=True)
         starting.issue_for_manager(files, plan.host, plan.own)
-        files.host.write(certificates.issue(files.signer(), certificates.HOST + plan.host, now=time.time()))
+        # The former store knows this host by its key, should it have to return there.
+        name, key = certificates.HOST + plan.host, files.host.key_or_new()
+        files.host.write(certificates.issue(files.signer(), name, now=time.time(), key=key))
         files.note_recovery(plan.recovery)
         machine.forget(files.folder)
 
@@ -105,10 +109,7 @@ class Recoverer:
             files, etcd.changed(self._etcd_settings(), {"LISTEN_CLIENT_URLS": f"https://{local}"})
         )
         async with etcd.store(files, local) as store, etcd.administration(files, local) as admin:
-            for portion in commits(Put(*record) for record in self._restored_records().items()):
-                await store.commit([], portion)
-            await self._remove_lost_managers(store)
-            await bootstrap.keep_hosts_alive(store)
+            await fill(store, self.plan, bootstrap.own_admission(files, self.plan.host, self.plan.address))
             await bootstrap.admit_first(admin, self.plan.host)
             users = Users(store, admin, etcd_port=etcd.port(files))
             for member in members(self.plan.copy):
@@ -116,34 +117,43 @@ class Recoverer:
         self.plan = replace(self.plan, is_filled=True)
         self._save_plan()
 
-    def _restored_records(self) -> dict[str, bytes]:
-        plan, copy = self.plan, self.plan.copy
-        admitted = [
-            replace(member, is_manager=False) for member in members(copy) if member.host not in plan.dead
-        ]
-        admitted.append(bootstrap.own_admission(self.files, plan.host, plan.address))
-        known = (key.removeprefix(keys.INVENTORY) for key in copy.records if key.startswith(keys.INVENTORY))
-        # A join token names its CA, and may have been for the managers of the former one.
-        dropped = (keys.ADMITTED, *([keys.PERMITS] if plan.has_new_ca else []))
-        return {
-            **copy.records,
-            **{key: value for key, value in copy.membership.items() if not key.startswith(dropped)},
-            **{keys.admitted(member.host): encode(member) for member in admitted},
-            **{keys.accepted(host): plan.identity.encode() for host in {*known, plan.host}},
-            keys.SETTINGS: encode(plan.settings),
-            keys.RECOVERY: msgspec.json.encode(plan.recovery),
-            keys.STORE_IDENTITY: encode(StoreIdentity(id=plan.identity, restored=copy.store)),
-        }
-
-    async def _remove_lost_managers(self, store: Store) -> None:
-        for host in self.plan.recovery.lost:
-            await store.commit([], [Delete(keys.host(host))])
-            await note_silence(store, host, time.time(), on_purpose=True)
-            await leave_mesh(store, host)
-        for host in self.plan.dead:
-            with suppress(InUse, NotFound):  # `plait status` names a host that still has an operator's ports.
-                await Hosts(store).delete_containers(host)
-                await Hosts(store).delete(host)
-
     async def _start_etcd(self) -> None:
         await starting.start_etcd(self.files, self._etcd_settings())
+
+
+async def fill(store: Store, plan: Plan, manager: Admission) -> None:
+    """Write the plan's records to an empty store, and remove its lost managers. Raises StoreError."""
+    for portion in commits(Put(*record) for record in _restored_records(plan, manager).items()):
+        await store.commit([], portion)
+    for host in plan.recovery.lost:
+        await store.commit([], [Delete(keys.host(host))])
+        await note_silence(store, host, time.time(), on_purpose=True)
+        await leave_mesh(store, host)
+    for host in plan.dead:
+        with suppress(InUse, NotFound):  # `plait status` names a host that still has an operator's ports.
+            await Hosts(store).delete_containers(host)
+            await Hosts(store).delete(host)
+    await bootstrap.keep_hosts_alive(store)
+
+
+def _restored_records(plan: Plan, manager: Admission) -> dict[str, bytes]:
+    copy = plan.copy
+    former = {member.host: member for member in members(copy)}
+    admitted = [replace(member, is_manager=False) for host, member in former.items() if host not in plan.dead]
+    admitted.append(replace(manager, mesh_pin=former.get(plan.host, manager).mesh_pin))
+    accepting = {key.removeprefix(keys.INVENTORY) for key in copy.records if key.startswith(keys.INVENTORY)}
+    if plan.recovery.lost and not plan.has_new_ca:
+        # A member knows this address beside those of the lost managers. Its renewal chooses between them.
+        accepting -= former.keys()
+    # A join token names its CA, and may have been for the managers of the former one.
+    dropped = (keys.ADMITTED, keys.FORKS, keys.FORK_POLICIES, *([keys.PERMITS] if plan.has_new_ca else []))
+    return {
+        **copy.records,
+        **{key: value for key, value in copy.membership.items() if not key.startswith(dropped)},
+        **dict(fork_records(plan.forks)),
+        **{keys.admitted(member.host): encode(member) for member in admitted},
+        **{keys.accepted(host): plan.identity.encode() for host in {*accepting, plan.host}},
+        keys.SETTINGS: encode(plan.settings),
+        keys.RECOVERY: msgspec.json.encode(plan.recovery),
+        keys.STORE_IDENTITY: encode(StoreIdentity(id=plan.identity, restored=copy.store)),
+    }

@@ -11,26 +11,24 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.cluster import options
-from plait.cluster.admission import join_protocol, joining, reaching
+from plait.cluster.admission import joining
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates, renewal
-from plait.cluster.recovery import standby
+from plait.cluster.recovery import rivals, standby
+from plait.cluster.recovery.history import Fork, forks_after
 from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.services import MachineError
 from plait.model.codec import decode
 from plait.model.formats import NewerFormat
 from plait.model.membership import Admission, ClusterSettings, Recovery
-from plait.model.mesh import MeshHost
 from plait.net.netlink import all_addresses
 from plait.store import keys
 from plait.store.api import StoreDenied, StoreError
 from plait.store.moving.records import OF_JOINED_HOSTS
 from plait.store.open import open_store
 from plait.tasks import closed_after
-
-_AT_ONCE = 256
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +48,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     dead: tuple[str, ...]
     is_filled: bool = False
     addresses: Addresses | None = None
+    forks: tuple[Fork, ...] = ()
 
     @property
     def own(self) -> Addresses:
@@ -99,9 +98,19 @@ def choose_copy(files: Files, copies: Copies, file: Path | None) -> Copy:
 
 
 async def decide(
-    files: Files, copy: Copy, *, host: str, own: Addresses, is_forced: bool, is_own_copy: bool
+    files: Files,
+    copy: Copy,
+    *,
+    host: str,
+    own: Addresses,
+    is_forced: bool,
+    is_own_copy: bool,
+    replaced: Copy | None,
 ) -> Plan:
-    """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here."""
+    """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here.
+
+    `replaced`: the state that the operator gives up for `copy`, and whose changes therefore are not lost.
+    """
     now, admitted = time.time(), members(copy)
     managers = [member for member in admitted if member.is_manager and member.host != host]
     # A new machine may take the name of a host that still runs.
@@ -110,15 +119,18 @@ async def decide(
     if files.is_manager:
         with suppress(*([MachineError] if is_forced else [])):
             signer = renewal.usable_signer(files, now)
-    addresses_by_host = {member.host: _addresses_of(member, copy) - set(own.advertised) for member in others}
+    addresses_by_host = {
+        member.host: set(rivals.addresses_of(member, copy.records)) - set(own.advertised) for member in others
+    }
     known = {
         *joining.manager_addresses(files),
         *(at for manager in managers for at in addresses_by_host[manager.host]),
     }
-    terms, is_outdated = await asyncio.gather(
-        _fetch_terms(known.union(*addresses_by_host.values()) - set(own.advertised) - all_addresses()),
+    answers, is_outdated = await asyncio.gather(
+        rivals.fetch_terms(known.union(*addresses_by_host.values()) - set(own.advertised) - all_addresses()),
         _is_outdated(files, copy, known),
     )
+    terms = {address: answer.recovery.term for address, answer in answers.items()}
     term = max(files.recovery().term, copy.recovery.term)
     if not is_forced:
         # A file that the operator names may be from any store, so it proves nothing about this one.
@@ -131,11 +143,15 @@ async def decide(
         *copy.recovery.former_authorities,
         *(certificates.fingerprint(authority.encode()) for authority in before),
     )
+    # A manager with a working store would go on allocating addresses.
+    lost = dead if signer and is_outdated is None else tuple(manager.host for manager in managers)
+    sought = {manager: tuple(sorted(addresses_by_host[manager])) for manager in lost}
+    identity = str(uuid4())
     return Plan(
         host=host,
         address=own.first,
         addresses=own,
-        identity=str(uuid4()),
+        identity=identity,
         copy=copy,
         recovery=Recovery(
             term=term + 1,
@@ -143,21 +159,15 @@ async def decide(
             source=None if is_forced else copy.store,
             revision=copy.origin.revision,
             digest=copy.digest,
-            # A manager with a working store would go on allocating addresses.
-            lost=dead if signer and is_outdated is None else tuple(manager.host for manager in managers),
+            lost=lost,
+            id=identity,
         ),
         authorities=tuple(dict.fromkeys((new.certificate.decode(), *trusted))),
         key=new.key,
         has_new_ca=signer is None,
         dead=dead,
+        forks=forks_after(replaced or copy, term=term + 1, lost=sought, now=now),
     )
-
-
-def _addresses_of(member: Admission, copy: Copy) -> set[str]:
-    """Return where a host may answer. Its manager may have seen it at an address of another network."""
-    record = copy.records.get(keys.mesh_host(member.host))
-    in_mesh = decode(MeshHost, record).outside_addresses if record else []
-    return set(reaching.candidates(list(dict.fromkeys((member.address, *in_mesh)))))
 
 
 def _refuse_needless(terms: dict[str, int], term: int, *, is_outdated: bool | None, has_ca: bool) -> None:
@@ -194,21 +204,6 @@ async def _is_outdated(files: Files, copy: Copy, managers: Iterable[str]) -> boo
 
     answers = await asyncio.gather(*map(ask, managers if files.is_member else ()))
     return min((answer for answer in answers if answer is not None), default=None)
-
-
-async def _fetch_terms(addresses: Iterable[str]) -> dict[str, int]:
-    """Return the term of each manager that runs at these addresses, whichever CA it has."""
-    terms, turns = {}, asyncio.Semaphore(_AT_ONCE)
-
-    async def ask(address: str) -> None:
-        with suppress(join_protocol.NotAdmitted, TimeoutError):
-            async with turns, asyncio.timeout(join_protocol.GREETS_WITHIN_S):
-                terms[address] = (
-                    await join_protocol.ask_unverified(address, join_protocol.JOIN_PORT)
-                ).recovery.term
-
-    await asyncio.gather(*map(ask, addresses))
-    return terms
 
 
 def settings_of(copy: Copy) -> ClusterSettings:

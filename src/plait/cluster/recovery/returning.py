@@ -1,17 +1,19 @@
-"""A host follows its cluster to another manager, and keeps its endpoints and its keys of the mesh.
+"""`plait cluster join` on a member: it follows another manager, with its endpoints and its keys of the mesh.
 
-Rule 1: by itself, a host follows only a higher term, from a manager of a CA that it trusts already.
-Rule 2: with a token, it also follows a new CA that names its present one as a predecessor.
-Rule 3: the file that ends a change is written last, so an interrupted one is repeated.
+Rule 1: a manager copies its store before it gives it up, and the other store gets the changes that it lacks.
+Rule 2: the file that ends a change is written last, so an interrupted one is repeated.
 """
 
+import asyncio
+import time
 from contextlib import suppress
 
-from plait.cluster import options, services
+from plait.cluster import services
 from plait.cluster.admission import join_protocol, joining, reaching
 from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
+    AskForHistory,
     AskToRenew,
     Authorities,
     NoAnswer,
@@ -20,97 +22,142 @@ from plait.cluster.admission.join_protocol import (
 from plait.cluster.admission.tokens import Token
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, write
-from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
-from plait.cluster.recovery import standby
+from plait.cluster.recovery import following, losses, standby
+from plait.cluster.recovery.history import History, history_of
+from plait.cluster.recovery.policy import ports_only_in
+from plait.cluster.recovery.standby_keeper import Keeper, dated_copy
+from plait.cluster.recovery.terms import Term
 from plait.cluster.steps import Say
 from plait.intent.cluster.docker import docker_networks, write_docker
-from plait.intent.errors import Stale
+from plait.intent.errors import Stale, some
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
-from plait.model.formats import NewerFormat
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.open import open_store
 from plait.tasks import closed_after
 
+_READS_WITHIN_S = 5.0
 
-async def follow_recovery(files: Files) -> None:
-    """Follow the known manager with the highest term, if that is higher than this host's."""
-    answers = await joining.greet_managers(files)
-    address = max(sorted(answers), key=lambda manager: answers[manager].recovery.term, default=None)
-    if address is None or answers[address].recovery.term <= files.recovery().term:
+
+async def preview(files: Files, token: Token, copies: standby.Copies, say: Say, *, is_forced: bool) -> None:
+    """Print the changes of policy that `return_to` would lose."""
+    try:
+        trusted, theirs = await _term_at(token)
+        _check_term(files, token, theirs, is_forced=is_forced)
+        if theirs.recovery.is_same_as(files.recovery()):
+            return
+        history = await join_protocol.ask(
+            token.address, token.port, AskForHistory(token.secret), History, trusted=trusted
+        )
+    except NotAdmitted as error:
+        say(f"the two stores can't be compared, because {error}")
         return
-    if not await _votes_with(files, address):
-        managing.step_down(files)
-        if options.change(files, {"store": options.store_url(files, [etcd.endpoint(files, address)])}):
-            services.restart_running(services.AGENT, services.API)
-    files.note_recovery(answers[address].recovery)
+    if (copy := await _newer_copy(files, copies) or copies.read_current()) is None:
+        say("this host has no standby copy: run this on its manager to see the changes that would be lost")
+        return
+    lost = losses.reports(copy, history, copies.current).values()
+    say("\n".join(f"would lose: {losses.summary(problem)}" for problem in lost) or "would lose no policy")
+    if ports := ports_only_in(history_of(copy).policy, history.policy):
+        say(f"the other store lacks {some('port', ports, shown=10)}: restart or plug them again afterwards")
 
 
-async def _votes_with(files: Files, manager: str) -> bool:
-    """Whether this host was promoted in that manager's term, before it learnt of the term."""
-    if (own_address := next(iter(files.read().etcd_addresses), None)) is None:
-        return False
-    async with etcd.administration(files, etcd.endpoint(files, manager)) as admin:
-        return etcd.endpoint(files, own_address) in await etcd.voters(admin)
-
-
-async def return_to(files: Files, token: Token, copies: standby.Copies, say: Say) -> None:
+async def return_to(
+    files: Files, token: Token, copies: standby.Copies, say: Say, *, is_forced: bool = False
+) -> None:
     """Follow the manager that a token names, and have it admit this member again if necessary.
 
-    The caller restarts the agent. Raises NotAdmitted, MachineError, OSError.
+    The caller restarts the agent. Raises NotAdmitted, MachineError, StoreError, OSError.
     """
-    is_trusted = joining.is_of(files, token)
     try:
-        trusted = await join_protocol.authority(token)
-        response = await join_protocol.ask(
-            token.address, token.port, AskAuthorities(), Authorities, trusted=trusted
-        )
+        trusted, theirs = await _term_at(token)
     except NoAnswer:
-        if is_trusted:
+        if joining.is_of(files, token):
             return  # The managers that this host knows may answer.
         raise
-    _check_lineage(files, token, response)
+    _check_term(files, token, theirs, is_forced=is_forced)
     services.stop(services.RENEWAL_RUN)
-    networks = _docker_networks(files, copies)
-    admitted, key = None, files.host.key_or_new()
-    if is_trusted:
-        with suppress(NotAdmitted, OSError):
-            question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
-            admitted = await join_protocol.ask(
-                token.address, token.port, question, Admitted, trusted=trusted, member=files.host
-            )
-    if admitted is None:
-        host = files.read().host
-        say(f"ask {token.address} to admit host {host!r} again")
-        admitted = await joining.ask_to_join(token, host, key, returns=True)
-    own_address = next(iter(files.read().etcd_addresses), None)
-    is_voter = own_address is not None and any(
-        etcd.endpoint(files, own_address) in endpoints for endpoints in admitted.by_manager
+    here, key = files.read(), files.host.key_or_new()
+    changes_term = not theirs.recovery.is_same_as(here.recovery) and not (
+        joining.is_of(files, token) and await following.votes_with(files, token.address, theirs.recovery)
     )
-    if files.is_manager and not is_voter and (admitted.certificate or response.recovery != files.recovery()):
+    if changes_term and (copy := await _newer_copy(files, copies)):
+        copies.write(standby.encode(copy), copy.origin.made_at)
+    networks = _docker_networks(here.host, copies)
+    if (admitted := await _renew(files, token, trusted, returns=changes_term)) is None:
+        say(f"ask {token.address} to admit host {here.host!r} again")
+        admitted = await joining.ask_to_join(token, here.host, key, returns=True)
+    servers = {server for manager in admitted.by_manager for server in manager}
+    is_voter = any(etcd.endpoint(files, address) in servers for address in here.etcd_addresses[:1])
+    if here.is_manager and (changes_term or (admitted.certificate and not is_voter)):
         say(f"stop this former manager's etcd, whose data stays in {etcd.data(files).parent}")
         managing.step_down(files)
-    has_moved = await reaching.follow(files, admitted.by_manager, trusted=admitted.authorities)
+    managers = await following.of_term(files, admitted.by_manager, theirs.recovery)
+    has_moved = await reaching.follow(files, managers, trusted=admitted.authorities)
     if admitted.certificate:
         files.host.write(Identity(admitted.certificate.encode(), key))
         write(files.authorities, admitted.authorities.encode())
-    files.note_recovery(response.recovery)
+    files.note_recovery(theirs.recovery)
     files.recovery_plan.unlink(missing_ok=True)
     if has_moved or admitted.certificate:
         services.restart_running(services.API)
-    if admitted.certificate and networks:
+    if (admitted.certificate or changes_term) and networks:
         await _record_again(files, networks, say)
+    if changes_term:
+        await _report_losses(files, copies, say)
 
 
-def _docker_networks(files: Files, copies: standby.Copies) -> list[DockerNetwork]:
+async def _term_at(token: Token) -> tuple[str, Term]:
+    """Return the certificate of the token's CA, and the term of its manager. Raises NotAdmitted."""
+    trusted = await join_protocol.authority(token)
+    answer = await join_protocol.ask(
+        token.address, token.port, AskAuthorities(), Authorities, trusted=trusted
+    )
+    return trusted, Term.of(answer.recovery, answer.certificates)
+
+
+async def _renew(files: Files, token: Token, trusted: str, *, returns: bool) -> Admitted | None:
+    """Return the manager's response if it still knows this member's certificate."""
+    if joining.is_of(files, token):
+        with suppress(NotAdmitted, OSError):
+            question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True, returns=returns)
+            return await join_protocol.ask(
+                token.address, token.port, question, Admitted, trusted=trusted, member=files.host
+            )
+    return None
+
+
+async def _newer_copy(files: Files, copies: standby.Copies) -> standby.Copy | None:
+    """Return a copy of this manager's own etcd, if that answers and continues the copy on disk."""
+    here, last = files.read(), copies.read_current()
+    if here.etcd is None:
+        return None
+    with suppress(StoreError, TimeoutError):
+        async with etcd.store(files, etcd.endpoint(files)) as store, asyncio.timeout(_READS_WITHIN_S):
+            comparison = await standby.compare(store, last) if last else None
+            snapshot = await store.snapshot(keys.ROOT)
+        origin = standby.Origin(here.host, time.time(), snapshot.revision)
+        if last is None or comparison is None or (comparison.is_successor and not comparison.lacks_changes):
+            return dated_copy(snapshot, origin, None)[0]
+        if comparison.is_same and not comparison.lacks_changes:
+            return dated_copy(snapshot, origin, last.origin)[0]
+    return None
+
+
+async def _report_losses(files: Files, copies: standby.Copies, say: Say) -> None:
+    """The agent does the same when it starts, but the operator is to see them now."""
+    here = files.read()
+    with suppress(StoreError):
+        async with closed_after(open_store(here.store)) as store:
+            for problem in await Keeper(store, here.host, copies).protect_former():
+                say(f"lost: {losses.summary(problem)}")
+
+
+def _docker_networks(host: str, copies: standby.Copies) -> list[DockerNetwork]:
     """Return this host's Docker networks as its standby copy has them; none without a copy."""
-    prefix = keys.docker.prefix(files.read().host)
-    with suppress(OSError, StoreError, NewerFormat):
-        records = standby.read(copies.current).records
-        return [decode(DockerNetwork, value) for key, value in records.items() if key.startswith(prefix)]
-    return []
+    prefix, records = keys.docker.prefix(host), copy.records if (copy := copies.read_current()) else {}
+    return [decode(DockerNetwork, value) for key, value in records.items() if key.startswith(prefix)]
 
 
 async def _record_again(files: Files, networks: list[DockerNetwork], say: Say) -> None:
@@ -125,20 +172,14 @@ async def _record_again(files: Files, networks: list[DockerNetwork], say: Say) -
                 say(f"to do: the cluster lacks the network of Docker's {network.id[:12]}: create it again")
 
 
-def _check_lineage(files: Files, token: Token, response: Authorities) -> None:
-    """Raise NotAdmitted unless the manager belongs to this host's cluster, and is not outdated."""
-    own_recovery = files.recovery()
-    theirs = {
-        certificates.fingerprint(certificate.encode())
-        for certificate in certificates.split_bundle(response.certificates)
-    }
-    # Two hosts that have recovered one cluster at the same time share only a predecessor.
-    if {*theirs, *response.recovery.former_authorities}.isdisjoint(
-        {*joining.trusted_by(files), *own_recovery.former_authorities}
-    ):
+def _check_term(files: Files, token: Token, theirs: Term, *, is_forced: bool) -> None:
+    """Raise NotAdmitted unless this host may follow that term."""
+    recovery = files.recovery()
+    own = Term(recovery, frozenset((*joining.trusted_by(files), *recovery.former_authorities)))
+    if not own.is_related_to(theirs):
         raise NotAdmitted("this host is a member of another cluster: run 'plait cluster leave' first")
-    if response.recovery.term < own_recovery.term:
+    if own.needs_force_for(theirs) and not is_forced:
         raise NotAdmitted(
             f"the manager at {token.address} is from before the cluster's recovery: join it to this host's "
-            "cluster instead, with 'plait cluster join TOKEN' there"
+            "cluster instead, with 'plait cluster join TOKEN' there, or give the recovery up with --force"
         )

@@ -3,7 +3,7 @@
     current.dump        the store after its last change
     daily-DATE.dump     the last copy of each of seven earlier days
     before-TIME.dump    the last copy of a store that this host no longer follows
-    newer.dump          a copy with changes that the store has lost, until the operator decides
+    newer.dump          a copy with changes that a restored store has lost, until the operator decides
 
 A copy is a dump whose header also has the cluster's membership, so `plait store load` reads it, too.
 """
@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from plait.input_file import as_utf8
+from plait.model.formats import NewerFormat
 from plait.model.membership import Recovery
 from plait.net.files import write_secret
 from plait.store import keys
@@ -26,16 +27,24 @@ from plait.store.moving import dump_file
 from plait.store.moving.records import is_portable, portable
 
 GENERATIONS = 7
-MEMBERSHIP = (keys.SETTINGS, keys.RECOVERY, keys.PERMITS, keys.ADMITTED, keys.HOSTS)
+MEMBERSHIP = (
+    *(keys.SETTINGS, keys.PERMITS, keys.ADMITTED, keys.HOSTS),
+    *(keys.RECOVERY, keys.FORKS, keys.FORK_POLICIES, keys.LOSSES),
+)
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """`host` read the copy at `revision` and at `made_at`, after its commit at the revision `mark`."""
+    """`host` read the copy at `revision` and at `made_at`, after its commit at the revision `mark`.
+
+    `changed`: the revision and the time of its first copy whose policy had the digest `policy`.
+    """
 
     host: str = ""
     made_at: float = 0
     revision: int = 0
     mark: int = 0
+    policy: str = ""
+    changed: tuple[int, float] | None = None
 
 
 class _Header(msgspec.Struct):
@@ -72,12 +81,17 @@ def is_copied(key: str) -> bool:
     return is_portable(key) or key.startswith(MEMBERSHIP)
 
 
-def encode(snapshot: Snapshot, origin: Origin) -> bytes:
-    """Return the file for a snapshot of the whole store. Raises StoreError."""
+def copy_of(snapshot: Snapshot, origin: Origin | None = None) -> Copy:
+    """Return the copy of a snapshot of the whole store. Raises StoreError."""
     identity = identity_in(snapshot)
     membership = {key: item.value for key, item in snapshot.items.items() if key.startswith(MEMBERSHIP)}
-    header = msgspec.json.encode(_Header(origin, membership, dump_file.digest_of(membership)))
-    plain = dump_file.encode(dump_file.Dump(identity.id if identity else None, portable(snapshot)))
+    return Copy(identity.id if identity else None, portable(snapshot), membership, origin or Origin())
+
+
+def encode(copy: Copy) -> bytes:
+    membership = dict(copy.membership)
+    header = msgspec.json.encode(_Header(copy.origin, membership, dump_file.digest_of(membership)))
+    plain = dump_file.encode(dump_file.Dump(copy.store, copy.records))
     return plain.replace(b"}\n", b"," + header[1:] + b"\n", 1)
 
 
@@ -123,6 +137,12 @@ class Copies:
         self.current = self.folder / "current.dump"
         self.newer = self.folder / "newer.dump"
 
+    def read_current(self) -> Copy | None:
+        """Return the current copy; None if there is none that this version can read."""
+        with suppress(OSError, StoreError, NewerFormat):
+            return read(self.current)
+        return None
+
     def write(self, content: bytes, now: float) -> None:
         """Replace the current copy, which stays as a daily one if it is from another day."""
         with suppress(FileNotFoundError, FileExistsError):
@@ -139,8 +159,11 @@ class Copies:
         """Rename a copy [default: the current one] by the time at which it was written, if it exists."""
         file = file or self.current
         with suppress(FileNotFoundError):
-            name = time.strftime("before-%Y-%m-%dT%H%M%S.dump", time.gmtime(file.stat().st_mtime))
-            file.replace(self.folder / name)
+            file.replace(self.aside(file))
+
+    def aside(self, file: Path) -> Path:
+        """Return the name that `set_aside` gives a copy."""
+        return self.folder / time.strftime("before-%Y-%m-%dT%H%M%S.dump", time.gmtime(file.stat().st_mtime))
 
     def keep_as_newer(self) -> None:
         self.set_aside(self.newer)

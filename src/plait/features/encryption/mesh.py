@@ -29,6 +29,7 @@ from plait.agent.driver import Driver
 from plait.agent.part import UnderlayPart
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.contacts import Contacts, Relays
+from plait.features.encryption.identities import Identities
 from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path
 from plait.features.encryption.kernel.mesh_guards import MeshGuards
 from plait.features.encryption.kernel.mesh_path import UNUSABLE, MeshPath
@@ -50,6 +51,7 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.domains import with_public_addresses
 from plait.model.entities import LiveHost
+from plait.model.membership import Admission
 from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.model.messages import Message
 from plait.net import links, netlink, nftables, own_addresses, wireguard
@@ -93,7 +95,10 @@ class Mesh(UnderlayPart):
         self._vtep = vtep
         self._settings = vtep.settings
         self._here = membership.here
-        self._members = {each.name: each for each in membership.peers}
+        self._identities = Identities(membership.here, membership.peers)
+        self._has_conflict = asyncio.Event()
+        self._conflicts = engine.faults.refusals("mesh identities")
+        driver.planes.screen.check_by(self._identities.objection_to, engine.faults.refusals("mesh addresses"))
         self._usable: dict[tuple[str, ...], list[str]] = {}
         self._are_routes_new = False
         self._on_device = peers(membership.here, membership.peers, self.worth_trying)
@@ -295,10 +300,10 @@ class Mesh(UnderlayPart):
 
     async def _set_peers(self, path: MeshPath) -> None:
         assert self._existing is not None
-        is_followed = (self._here, self._members) == self._followed and not self._are_routes_new
+        is_followed = (self._here, self._identities.accepted) == self._followed and not self._are_routes_new
         if is_followed and self._on_device.keys() == self._existing:
             return
-        followed = self._here, dict(self._members)
+        followed = self._here, dict(self._identities.accepted)
         wanted = peers(self._here, self.members, self.worth_trying)
         if self._device_key != self._here.public_key:
             key = self._settings.key_file.read_text()
@@ -322,7 +327,7 @@ class Mesh(UnderlayPart):
 
     def _remember(self) -> None:
         try:
-            remember(self._settings.file, Membership(self._here, tuple(self._members.values())))
+            remember(self._settings.file, Membership(self._here, tuple(self._identities.accepted.values())))
             self._is_unsaved = False
         except OSError as error:
             if not self._is_unsaved:
@@ -337,7 +342,12 @@ class Mesh(UnderlayPart):
     async def run(self) -> None:
         """Run for ever."""
         await until_one_ends(
-            self._follow(), self._publish(), self._repair(), self._keep_in_contact(), self._route_switch()
+            self._follow(),
+            self._follow_pins(),
+            self._publish(),
+            self._repair(),
+            self._keep_in_contact(),
+            self._route_switch(),
         )
 
     async def _route_switch(self) -> None:
@@ -406,7 +416,10 @@ class Mesh(UnderlayPart):
             async for event in followed:
                 match event:
                     case Full(_, items):
-                        gone = {keys.mesh_host(name): None for name in (*self._members, self._here.name)}
+                        gone = {
+                            keys.mesh_host(name): None
+                            for name in (*self._identities.records, self._here.name)
+                        }
                         self._take({**gone, **items})
                     case Changes(_, changes):
                         self._take({change.key: change.value for change in changes})
@@ -419,9 +432,35 @@ class Mesh(UnderlayPart):
                 if member != self._here:
                     self._is_unpublished.set()
             elif value is None:
-                self._members.pop(name, None)
+                self._identities.records.pop(name, None)
             elif member is not None and member.name == name:
-                self._members[name] = member
+                self._identities.records[name] = member
+        self._choose_members()
+
+    async def _follow_pins(self) -> None:
+        await self._has_conflict.wait()
+        async with aclosing(follow(self._store, keys.ADMITTED)) as followed:
+            async for event in followed:
+                match event:
+                    case Full(_, items):
+                        self._take_pins(items)
+                    case Changes(_, changes):
+                        self._take_pins({change.key: change.value for change in changes})
+
+    def _take_pins(self, records: Mapping[str, bytes | None]) -> None:
+        pins = self._identities.pins = self._identities.pins or {}
+        for key, value in records.items():
+            member = self._refusals.decode(Admission, key, value)
+            pins[key.removeprefix(keys.ADMITTED)] = member.mesh_pin if member else ()
+        self._choose_members()
+
+    def _choose_members(self) -> None:
+        self._identities.decide(self._here)
+        self._conflicts.forget_all(keys.MESH)
+        for name, reason in self._identities.refused.items():
+            self._conflicts.refuse(keys.mesh_host(name), reason)
+            self._has_conflict.set()
+        self._driver.planes.screen.recheck()
         self._routes_read_at = -inf
         self._wake.set()
         self.contacts.hosts_changed()
@@ -515,7 +554,7 @@ class Mesh(UnderlayPart):
     @property
     def members(self) -> Collection[MeshHost]:
         """The records of all other hosts."""
-        return self._members.values()
+        return self._identities.accepted.values()
 
     async def state(self) -> DeviceState | None:
         """Read the device; None while that is impossible."""

@@ -15,7 +15,7 @@ from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Reader, Store
 from plait.store.kinds import records_of
-from plait.store.reads import read_object
+from plait.store.reads import read_object, readable
 
 
 async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshHost:
@@ -31,10 +31,10 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
             await _refuse_rival(store, here.name)
         if known is not None and ip_address(known.address) in network:
             wanted = replace(here, address=known.address)
-        elif keys.mesh_address(here.address) in failed or ip_address(here.address) not in network:
-            wanted = replace(here, address=await _free_address(store, network))
         else:
-            wanted = here
+            taken = await _taken_addresses(store)
+            is_free = here.address not in taken and ip_address(here.address) in network
+            wanted = here if is_free else replace(here, address=_free_address(taken, network))
         before = {} if known is None else records_of(known)
         compares, writes = changed(before, records_of(wanted), key=unchanged.key, revision=unchanged.revision)
         return Plan(wanted, compares, writes)
@@ -56,11 +56,15 @@ async def _refuse_rival(store: Reader, host: str) -> None:
         )
 
 
-async def _free_address(store: Reader, network: IPv4Network) -> str:
+async def _taken_addresses(store: Reader) -> set[str]:
+    """Any member can remove a claim, or name an address without one. So the records count, too."""
+    claims, records = await store.snapshots([keys.MESH_ADDRESSES, keys.MESH])
+    claimed = {key.removeprefix(keys.MESH_ADDRESSES) for key in claims.items}
+    return claimed | {record.address for record in readable(MeshHost, records.items)}
+
+
+def _free_address(taken: set[str], network: IPv4Network) -> str:
     """The last address is left out: on each host it is the next hop into the mesh."""
-    taken = {
-        key.removeprefix(keys.MESH_ADDRESSES) for key in (await store.snapshot(keys.MESH_ADDRESSES)).items
-    }
     for number in range(int(network[1]), int(network[-2])):
         if (address := str(IPv4Address(number))) not in taken:
             return address

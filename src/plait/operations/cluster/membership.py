@@ -130,6 +130,24 @@ async def encrypt(context: Context, lower_mtu: bool) -> Result[list[EncryptionRo
     return tabulated(rows, Columns(("name", "sealed", "underlay_mtu", "reason")))
 
 
+class AcceptedLoss(TypedDict):
+    """A change that the cluster goes on without."""
+
+    change: str
+
+
+@operation("cluster accept-losses", "plait cluster accept-losses")
+async def accept_losses(context: Context) -> Result[list[AcceptedLoss]]:
+    """Go on without the changes of policy that a recovery has lost, which 'plait status' lists.
+
+    First repeat those that you still need. This command changes no rule; it only ends the reports.
+    """
+    from plait.cluster.recovery import losses
+
+    changes = sorted(map(losses.summary, await losses.accept(context.store)))
+    return tabulated([AcceptedLoss(change=change) for change in changes], Columns(("change",)))
+
+
 class AcceptingHost(TypedDict):
     """A host that has been told to accept this store."""
 

@@ -14,6 +14,7 @@
     key_ring.py    the keys that encrypt packets, in the store and on disk
     identity.py    the key by which this host signs
     liveness.py    the live hosts, by leases and by gossip
+    stores.py      the stores that hosts follow, which differ in a split cluster
     plane.py       the `Reach` protocol on top of it
 
 Up to node.py everything is pure: no sockets, no clock; randomness is injected. So thousands of hosts can be

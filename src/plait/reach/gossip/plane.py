@@ -10,6 +10,7 @@ event.
 Rule 3: beside the store, a host is `Covered` in a network once its whole log is here. It stays covered
 while its agent restarts or is dead, because its stored records get no better meanwhile.
 Rule 4: a host that keeps its lease but does not gossip is left to the store: its gossip port may be blocked.
+Rule 5: so is a host on the other side of a split cluster (`stores.py`).
 """
 
 import asyncio
@@ -47,6 +48,7 @@ from plait.reach.gossip.members import HOST, KEYS, RESTS
 from plait.reach.gossip.options import GossipOptions, Timing
 from plait.reach.gossip.report import members_of
 from plait.reach.gossip.shell import Gossip
+from plait.reach.gossip.stores import STORE, FollowedStores
 from plait.reach.hosts import Living
 from plait.reach.records import PortEvent, Records
 from plait.reach.refusals import Refusals
@@ -116,7 +118,12 @@ class GossipReach:
         self._is_whole = False
         self._keeping: dict[str, asyncio.Task[None]] = {}
         self._missed: asyncio.Queue[LiveHost] = asyncio.Queue()
+        self._overdue: set[str] = set()
+        self._stores = FollowedStores()
+        self._foreign: frozenset[str] = frozenset()
         self._left_to_store: set[str] = set()
+        self.on_foreign: Callable[[frozenset[str]], None] = lambda hosts: None
+        """Gets the live hosts of rule 5."""
         self.living = GossipLiving(leased, grace_s=options.grace_s, on_leased=self._leases_changed)
         self._authors = Authors(host, identity(options.identity_file))
         self.gossip = Gossip(
@@ -206,11 +213,27 @@ class GossipReach:
             silent_s = {each.name: silent_s.get(each.name, 0) + _CHECK_S for each in leased}
             limit_s = self._options.grace_s + _PROBING_S
             overdue = {each.name for each in leased if silent_s[each.name] > limit_s or not each.public_key}
-            before, self._left_to_store = self._left_to_store, self._left_to_store & silent | overdue
-            for host in before ^ self._left_to_store:
-                self._check_cover(host)
-                self._stop_keeping(host)
-                self._liveness_changed(host)
+            self._overdue = self._overdue & silent | overdue
+            self._leave_to_store()
+
+    def follow_store(self, identity: str, *, is_reached: bool | None) -> None:
+        """Name this host's store to the others; see `FollowedStores.follow`."""
+        if (record := self._stores.follow(identity, is_reached=is_reached)) != self._card.get(STORE):
+            self._describe(STORE, record)
+        self._find_foreign_hosts()
+
+    def _find_foreign_hosts(self) -> None:
+        alive = self.living.gossiped.alive
+        self._foreign = self._stores.foreign_hosts(alive)
+        self._leave_to_store()
+        self.on_foreign(self._foreign & alive)
+
+    def _leave_to_store(self) -> None:
+        before, self._left_to_store = self._left_to_store, self._overdue | self._foreign
+        for host in before ^ self._left_to_store:
+            self._check_cover(host)
+            self._stop_keeping(host)
+            self._liveness_changed(host)
 
     def _set_state(self, state: str) -> None:
         self._state = state
@@ -412,6 +435,7 @@ class GossipReach:
         return Announced(now)
 
     def _handle_events(self, events: list[Event]) -> None:
+        have_stores_changed = False
         for event in events:
             match event:
                 case Changed(topic, owner, key, value) if topic != CLUSTER:
@@ -421,18 +445,25 @@ class GossipReach:
                     self._check_cover(owner)
                     if key == HOST:
                         self._host_changed(owner, value)
+                    elif key == STORE and owner != self.host:
+                        self._stores.note(owner, value)
+                        have_stores_changed = True
                 case Whole(host):
                     self._check_cover(host)
                 case Up(host):
                     self._set_alive(host, is_alive=True)
+                    have_stores_changed = True
                 case Down(host):
                     log.info("host does not answer any more", host=host)
                     self._set_alive(host, is_alive=False)
+                    have_stores_changed = True
                 case Closed(topic):
                     self._records.forget(topic)
                     self._refusals.forget_all(f"gossip/{topic}/")
                     for place in [place for place in self._unread if place[0] == topic]:
                         del self._unread[place]
+        if have_stores_changed:
+            self._find_foreign_hosts()
         for listener in self._listeners:
             listener.wake.set()
         progress, self._progress = self._progress, asyncio.Event()
