@@ -223,7 +223,7 @@ _CORE = (
     RecordKind(keys.health.pattern, LOCAL | BUNDLED, Health),
     RecordKind(keys.held.pattern, LOCAL | BUNDLED, HeldHost),
     RecordKind(keys.standby.pattern, LOCAL | BUNDLED),
-    RecordKind(keys.traefik.pattern, NONE),
+    RecordKind(keys.traefik.pattern, LOCAL),
     RecordKind(keys.status.pattern, BUNDLED, PortStatus),
     RecordKind(keys.reach.pattern, BUNDLED),
     RecordKind(keys.announced.pattern, BUNDLED),

@@ -20,6 +20,7 @@ from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.store import keys
+from plait.store.api import Delete
 
 pytestmark = [pytest.mark.slow, needs_traefik]
 
@@ -197,6 +198,23 @@ def test_routes_follow_containers_without_the_store_and_old_labels_open_nothing(
     finally:
         outage.end()
     expect(stage, "wiki", "Forbidden")
+
+
+def test_routes_outlast_a_store_that_has_lost_the_reports(stage: Stage) -> None:
+    reports, in_store = [keys.traefik(host) for host in stage.engines], stage.lab.frontend.run
+
+    def stored() -> int:
+        return len(in_store(lambda intent: intent.store.get(reports)).items)
+
+    expect(stage, "blog", "blog")
+    stage.other.host.kill_agent()
+    try:
+        in_store(lambda intent: intent.store.commit([], list(map(Delete, reports))))
+        wait_until(lambda: stored() == 1, "h1 has noticed the loss")
+        assert "blog.example.com" in curl(stage.box("traefik", "proxy"), "127.0.0.1:8099")
+    finally:
+        stage.other.host.start_agent(**OPTIONS)
+    wait_until(lambda: stored() == 2, "h2 has written its report again", timeout_s=60)
 
 
 def test_the_routes_of_a_dead_host_end(stage: Stage) -> None:

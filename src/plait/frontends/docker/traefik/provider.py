@@ -4,6 +4,7 @@ Rule 1: labels may have secrets. They leave their host only for networks in whic
 them, and the socket is on the loopback interface of that Traefik's container.
 Rule 2: an answer needs only the replica and the view, so it needs no store.
 Rule 3: a host's labels lead only to that host's endpoints.
+Rule 4: served labels count while a container has their alias, because a recovered store has no reports.
 """
 
 import asyncio
@@ -50,6 +51,8 @@ UNSERVED = FaultKind(
 _LIMITS = HttpLimits(body_bytes=None, connections=4, connection_s=10.0)
 _PAUSE_S = 0.05
 """Each request waits so long, which bounds the work that a container can cause."""
+_SERVED = "served to Traefik"
+"""The topic of the notes for rule 4."""
 _REPORT_BYTES = MAX_COMMIT_BYTES // 2
 
 _Server = tuple[TraefikLabels, str, str]
@@ -163,6 +166,8 @@ class TraefikProvider(Part):
         """Keep a socket in each Traefik's container."""
         wanted, faults = set(self._proxies()), []
         self._close(self._listening.keys() - wanted)
+        for name in self._records.notes(_SERVED, object).keys() - {proxy.name for proxy in wanted}:
+            self._records.note(_SERVED, name, None)
         for proxy in sorted(wanted - self._listening.keys()):
             fault = partial(UNSERVED, container=proxy.name, port=proxy.number)
             if self._site.ask_docker is not None:
@@ -191,13 +196,13 @@ class TraefikProvider(Part):
             return HttpResponse(405, b"routes can only be read")
         if proxy not in self._listening:
             return HttpResponse(503, b"the container's networks have changed")
-        document, conflicts = _configuration(tuple(self._servers(proxy)))
+        document, conflicts = _configuration(self._servers(proxy))
         faults = (CONFLICT(name=name, containers=", ".join(of)) for name, of in conflicts.items())
         self._faults.set(f"routes of {proxy.name}", *faults)
         return HttpResponse(200, document, "application/json")
 
-    def _servers(self, proxy: _Proxy) -> Iterator[_Server]:
-        """Yield the ready containers that share a network with a Traefik."""
+    def _servers(self, proxy: _Proxy) -> tuple[_Server, ...]:
+        """Return the ready containers that share a network with a Traefik."""
         view, here = self._site.engine.view, self._site.config.host
         addresses: dict[tuple[str, str, str], list[str]] = {}
         for network in proxy.networks:
@@ -206,11 +211,17 @@ class TraefikProvider(Part):
                 for name in endpoint.names if endpoint.ips else ():
                     address = min(endpoint.ips, key=version_of)
                     addresses.setdefault((endpoint.host or here, network, name), []).append(address)
-        offers = {host: report.offers for host, report in self._reports().items()}
-        for host, of_host in (offers | {here: tuple(self._offers(proxy.networks))}).items():
-            for offer in of_host:
-                shared = filter(None, (addresses.get((host, id, offer.alias)) for id in offer.networks))
-                yield from ((offer.labels, address, host) for address in next(shared, list[str]()))
+        offers = [(host, offer) for host, report in self._reports().items() for offer in report.offers]
+        offers += self._records.notes(_SERVED, list[tuple[str, TraefikOffer]]).get(proxy.name, ())
+        offers = [(host, offer) for host, offer in offers if host != here]
+        offers += ((here, offer) for offer in self._offers(proxy.networks))
+        served = {}
+        for host, offer in offers:
+            shared = filter(None, (addresses.get((host, id, offer.alias)) for id in offer.networks))
+            if first := next(shared, None):
+                served[host, offer] = first
+        self._records.note(_SERVED, proxy.name, list(served))
+        return tuple((offer.labels, at, host) for (host, offer), ready in served.items() for at in ready)
 
 
 def _open(proxy: _Proxy) -> socket.socket:
