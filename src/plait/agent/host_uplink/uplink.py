@@ -238,17 +238,16 @@ class HostUplink(DevicePart):
     async def _reconcile(self) -> None:
         """Keep the desired state, for as long as the view has a host uplink."""
         self._suspects = set(_ALL)
-        wanted = self._desired()
-        while wanted is not None:
+        latest = self._desired()
+        while (wanted := latest) is not None:
             suspects, self._suspects = self._suspects, set()
             try:
                 if "link" in suspects or self._settled != set(wanted.candidates):
                     await self._choose_routed_subnets(wanted.candidates)
-                    if (chosen := self._desired()) is None or chosen.candidates != wanted.candidates:
+                    if (latest := self._desired()) is None or latest.candidates != wanted.candidates:
                         self._suspects |= suspects | {"link"}
-                        wanted = chosen
                         continue
-                    wanted = chosen
+                    wanted = latest
                 await self._apply(wanted, suspects)
                 self._applied, self._fault = wanted, ""
             except UNUSABLE as error:
@@ -256,7 +255,7 @@ class HostUplink(DevicePart):
                 self._suspects |= _ALL
             self._report(wanted)
             self.confirmed()
-            wanted = await self._wait_for_change(wanted, after_notices=bool(suspects))
+            latest = await self._wait_for_change(wanted, after_notices=bool(suspects))
 
     async def _choose_routed_subnets(self, wanted: Collection[RoutedSubnet]) -> None:
         """Put the subnets that this host can route into the view."""
