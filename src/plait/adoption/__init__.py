@@ -17,7 +17,7 @@ from plait.adoption.facts import Selection, ask_agent, host_state, read_cluster,
 from plait.adoption.plan import Plan, Step
 from plait.adoption.planner import Planner, undoing
 from plait.frontends.docker.adoption.records import Adoption
-from plait.model.docker import NetworkDefinition
+from plait.model.docker import NetworkDefinition, plait_name
 from plait.store.api import Store
 
 __all__ = [
@@ -66,7 +66,8 @@ async def plan_project(
 ) -> Plan:
     """Plan to adopt, join or create the `networks` that a Compose project defines, and its external ones."""
     server = await read_server(socket, with_defaults=True)
-    planner = Planner(server, await read_cluster(store), renumber=renumber)
+    cluster = await read_cluster(store, [plait_name(network.name) for network in networks])
+    planner = Planner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
     return firewall.checked(planner.plan, server)
 

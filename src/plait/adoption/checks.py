@@ -52,8 +52,10 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
         member, subject = container.member_of(name), f"container {container.name!r}"
         mode, present = container.host_config["NetworkMode"], server.networks.get(name)
         if present is not None and mode not in server.networks and present.id.startswith(mode):
-            problem = f"{subject} names network {name!r} by its id, and would not start again"
-            yield Invalid(problem, f"create it with '--network {name}'")
+            problem = (
+                f"containers name network {name!r} by its id, so an empty network gets that id as its name"
+            )
+            yield Message(problem, "keep it until they are recreated")
         lost = {
             at for at in (*member.fixed, *member.addresses) if not any(p.covers(span(at)) for p in prefixes)
         }

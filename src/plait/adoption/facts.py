@@ -20,6 +20,7 @@ from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import links
+from plait.net.namespaces import NamespaceUnusable, output
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_below
@@ -85,7 +86,7 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class ClusterNetwork:
-    """A network in Plait. Its `ports` are known only if it has Docker networks."""
+    """A network in Plait. Its `ports` are known only if it has Docker networks, or was asked for."""
 
     network: Network
     subnets: Sequence[Subnet]
@@ -94,8 +95,7 @@ class ClusterNetwork:
 
     @property
     def hosts(self) -> set[str]:
-        ports = (port for port in self.ports if not port.is_auxiliary)
-        return {docker.host for docker in self.dockers} | {port.host for port in ports if port.host}
+        return {docker.host for docker in self.dockers} | {port.host for port in self.ports if port.host}
 
     @property
     def bridges(self) -> dict[str, NetworkDefinition]:
@@ -162,16 +162,19 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         version=int(major) if major.isdecimal() else 0,
         defaults=defaults,
         ranges=[pool["Base"] for pool in info.get("DefaultAddressPools") or ()],
-        has_proxy=not any(map(_routes_loopback, bridges)) or _routes_loopback("default"),
+        has_proxy=_has_proxy(bridges),
     )
 
 
-async def read_cluster(store: Store) -> Cluster:
+async def read_cluster(store: Store, names: Collection[str] = ()) -> Cluster:
+    """Read the cluster, with the ports of Docker's networks and of those with these `names`."""
     dockers, subnets = await read_below(store, DockerNetwork, keys.DOCKER), await listing.subnets(store, None)
     networks = {}
     for network in await listing.networks(store, None):
         docked = [docker for docker in dockers if docker.network == network.id]
-        ports = await read_below(store, Port, keys.port.prefix(network.id)) if docked else []
+        is_relevant = docked or network.name in names
+        ports = await read_below(store, Port, keys.port.prefix(network.id)) if is_relevant else []
+        ports = [port for port in ports if not port.is_auxiliary]
         own = [subnet for subnet in subnets if subnet.network == network.id]
         networks[network.id] = ClusterNetwork(network, own, docked, ports)
     groups = {(group.project, group.name) for group in await listing.groups(store, None)}
@@ -182,6 +185,15 @@ async def read_cluster(store: Store) -> Cluster:
 
 def _project_of(workload: str | None) -> str:
     return (workload or "").rpartition("/")[0]
+
+
+def _has_proxy(bridges: Collection[str]) -> bool:
+    """Whether Docker leaves loopback to its proxy. Its rule is current, but a bridge's setting may be old."""
+    with suppress(NamespaceUnusable):
+        for rule in output("iptables", "-w", "-t", "nat", "-S", "OUTPUT").splitlines():
+            if rule.endswith("-j DOCKER"):
+                return "! -d 127.0.0.0/8" in rule
+    return not bridges or not all(map(_routes_loopback, bridges)) or _routes_loopback("default")
 
 
 def _routes_loopback(device: str) -> bool:

@@ -31,7 +31,19 @@ def checked(plan: Plan, server: Server) -> Plan:
         plan.note(_of_subnets(tables, server.networks[name], wanted))
         if server.networks[name].definition.driver != wanted.driver and not wanted.is_internal:
             plan.note(_of_ports(tables, server, wanted))
+            plan.note(_of_egress(tables, wanted))
     return plan
+
+
+def _of_egress(tables: Sequence[listing.Table], wanted: NetworkDefinition) -> Iterator[str]:
+    """Docker may have no rules for an IP version, by its options `iptables` and `ip6tables`."""
+    for version in sorted(set(map(version_of, wanted.prefixes))):
+        own = (table for table in tables if version in table.versions)
+        if not any(table.error or table.is_of_docker or "DOCKER" in table.chains for table in own):
+            problem = (
+                f"network {wanted.name!r} gets egress with NAT for IPv{version}, which Docker has not set up"
+            )
+            yield Message(problem, "a security group can close it")
 
 
 def _of_subnets(

@@ -92,7 +92,12 @@ class Planner:
             with self._noting(name):
                 if shared is not None and not is_own:
                     model = next(iter(shared.bridges.values()), defined) or NetworkDefinition(name=name)
-                    self._join(self._bridge(name, model), shared)
+                    given = model.options | (defined.options if defined else {})
+                    if project not in shared.projects and options.NETWORK not in given:
+                        self.plan.note(
+                            [f"network {name!r} joins {shared.network.name!r}, which is still empty"]
+                        )
+                    self._join(self._bridge(name, replace(model, options=given)), shared)
                 elif name in self._after:
                     self._adopt_alone(name)
                 elif defined is not None:
@@ -153,7 +158,7 @@ class Planner:
             if has_name and project in shared.projects and shared.hosts - {self.server.host}:
                 return shared
         # Another host may be creating it right now, or an earlier release has.
-        is_unused = named is not None and not (named.projects or named.bridges)
+        is_unused = named is not None and not (named.ports or named.bridges)
         return named if is_unused and defined is not None else None
 
     def _bridge(self, name: str, model: NetworkDefinition | None = None) -> NetworkDefinition:

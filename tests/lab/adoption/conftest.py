@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 from tests.lab.adoption.server import AGENT_OPTIONS, Server
 from tests.lab.conftest import lab_name
+from tests.lab.docker.dns_server import dns_server
 
 from plait.intent import audit
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
@@ -19,7 +20,8 @@ def lab() -> Iterator[Lab]:
         for host in lab.hosts.values():
             Server(lab, Engine(host)).write_configuration({})
         start_engines(lab.hosts.values(), AS_INSTALLED)
-        yield lab
+        with dns_server(lab.provider.far):
+            yield lab
 
 
 @pytest.fixture(scope="package")

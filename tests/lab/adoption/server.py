@@ -4,6 +4,7 @@ import json
 import signal
 from dataclasses import dataclass
 
+from tests.lab.docker.dns_server import OWN_NAMES
 from tests.lab.host_uplink.conftest import plait, problems
 from tests.lab.host_uplink.judge import _get_all, look_up
 from tests.lab.host_uplink.servers import ask, serving
@@ -87,6 +88,8 @@ class Server:
             self.plait("docker", "adopt", "--undo", "--all")
         assert "plait-reserved" not in self.networks()
         self.docker("network", "prune", "--force")
+        assert not self.networks()
+        wait_until(lambda: not self.docker("network", "ls", "-qf", "label=former-id-of"), "no id is kept")
         if self.is_configured:
             self.configure({})
 
@@ -101,7 +104,8 @@ class Server:
         return {n.name: n.id for n in self.lab.frontend.run(lambda intent: intent.networks.list())}
 
     def networks(self):
-        return {n["Name"]: n for n in self.engine.ask("GET", "/networks") if n["Name"] not in _DOCKERS_OWN}
+        listed = self.engine.ask("GET", "/networks")
+        return {n["Name"]: n for n in listed if n["Name"] not in _DOCKERS_OWN and not n["ConfigOnly"]}
 
     def drivers(self):
         return {name: shown["Driver"] for name, shown in self.networks().items() if name != "plait-reserved"}
@@ -152,7 +156,7 @@ class Server:
             "the host": (host.namespace, host.address),
             "loopback": (host.namespace, "127.0.0.1"),
         }
-        asked, seen, names = {}, {}, set()
+        asked, seen, names = {}, {}, {OWN_NAMES[0].rstrip(".")}
         for name, shown in self.containers().items():
             for network, end in shown["NetworkSettings"]["Networks"].items():
                 names |= {name, *(end["Aliases"] or ())} - {shown["Id"][:12]}

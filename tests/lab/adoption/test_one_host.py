@@ -12,8 +12,8 @@ from plait.lab.waiting import wait_until
 def test_adoption_and_its_undo_keep_processes_addresses_names_and_ports(h1: Server):
     h1.network("web", "--label=owner=me")
     h1.run("front", "web", "-p8080:80", "--network-alias=www")
-    h1.run("stopped", "web", "--network-alias=job")
-    h1.run("db", "web", "-p127.0.0.1:5432:80")
+    h1.run("stopped", h1.networks()["web"]["Id"], "--network-alias=job")
+    h1.run("db", h1.networks()["web"]["Id"], "-p127.0.0.1:5432:80")
     h1.docker("stop", "stopped")
     settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
     assert traffic["far reaches port 8080"]
@@ -105,7 +105,6 @@ def test_all_obstacles_are_named_before_anything_changes(h1: Server):
     h1.network("lonely", "--opt=com.docker.network.bridge.enable_icc=false")
     h1.network("walled", "--opt=com.docker.network.bridge.name=walled0")
     h1.network("odd")
-    h1.run("by-id", h1.networks()["odd"]["Id"])
     h1.run("grouped", "odd", "--label=plait.groups=missing")
     h1.run("vpn", "fine", "--cap-add=NET_ADMIN", "-p80")
     networks, rule = h1.networks(), ("DOCKER-USER", "-i", "walled0", "-j", "DROP")
@@ -114,7 +113,7 @@ def test_all_obstacles_are_named_before_anything_changes(h1: Server):
         output = h1.adopt("--all", status=1)
     finally:
         h1.engine.host.run("iptables", "-D", *rule)
-    for text in ("enable_icc", "by its id", "'missing'", "would miss network walled", "4 obstacles"):
+    for text in ("enable_icc", "'missing'", "would miss network walled", "3 obstacles"):
         assert text in output
     output = h1.adopt("--all", "--except=lonely", "--except=odd", "--dry-run")
     for text in ("'vpn' loses any routes", "another random host port", "bridge.name"):

@@ -136,6 +136,5 @@ def test_open_connections_survive_as_the_guide_says(h1: Server):
         wait_until(has_ended, "the command ends", timeout_s=90, every_s=0.05)
         adopting.result()
         alive = dict(zip(pairs, pool.map(lambda pair: carries(*pair), pairs.values()), strict=True))
-    print(alive)
-    assert alive["between containers", "idle"]
-    assert alive["between containers", "busy"]
+    ended = {key for key, is_alive in alive.items() if not is_alive}
+    assert ended <= {("to a published port", "busy"), ("by loopback", "idle"), ("by loopback", "busy")}

@@ -21,6 +21,8 @@ from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
 
 GAP = "plait-gap-"
 """Begins the names of the auxiliary addresses by which a bridge's containers have kept their own."""
+FORMER_ID = "former-id-of"
+"""The label of an empty network whose name is the id of a replaced one."""
 TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 _EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
 _SETTINGS = ("IPAMConfig", "Links", "Aliases", "DriverOpts", "GwPriority")
@@ -72,6 +74,10 @@ class Inspection:
         return self.shown["State"]["Status"] in ("running", "paused")
 
     @property
+    def is_restarting(self) -> bool:
+        return bool(self.shown["State"]["Restarting"])
+
+    @property
     def has_failed_start(self) -> bool:
         return not self.shown["State"]["Running"] and bool(self.shown["State"].get("Error"))
 
@@ -80,7 +86,8 @@ class Inspection:
 
     def has_fixed_mac(self, network: str) -> bool:
         """Docker shows that only for a container's first network."""
-        return bool(self.shown["Config"].get("MacAddress")) and self.host_config["NetworkMode"] == network
+        is_first = self.host_config["NetworkMode"] in (network, self.networks[network]["NetworkID"])
+        return is_first and bool(self.shown["Config"].get("MacAddress"))
 
     def member_of(self, network: str) -> Member:
         endpoint = self.networks[network]
@@ -94,6 +101,7 @@ class Inspection:
             settings=settings,
             addresses=tuple(filter(None, addresses)),
             is_running=self.shown["State"]["Running"],
+            first_network=self.host_config["NetworkMode"],
             started_at=self.shown["State"]["StartedAt"],
         )
 
@@ -162,6 +170,19 @@ class NetworkEngine:
         finally:
             await self.remove(id)
 
+    async def keep_id(self, id: str, network: str) -> None:
+        """Let Docker find something by the id of a removed network. A prune spares mere configurations."""
+        if await self._ask_unless_gone("GET", f"/networks/{id}") is None:
+            request = {"Name": id, "ConfigOnly": True, "Labels": {FORMER_ID: network}}
+            await self._ask("POST", "/networks/create", request)
+
+    async def release_ids(self, networks: Mapping[str, PresentNetwork]) -> None:
+        """Remove those networks of `keep_id` that no container names any more."""
+        kept = {name for name, network in networks.items() if FORMER_ID in network.definition.labels}
+        containers = await self._ask("GET", "/containers/json?all=true") if kept else ()
+        for name in kept - {listed["HostConfig"].get("NetworkMode") for listed in containers}:
+            await self.remove(networks[name].id)
+
     async def remove(self, id: str) -> None:
         await self._ask_unless_gone("DELETE", f"/networks/{id}")
 
@@ -173,6 +194,9 @@ class NetworkEngine:
         """This also takes a network that is gone out of a container's settings."""
         request = {"Container": container, "Force": True}
         await self._ask_unless_gone("POST", f"/networks/{quote(network, safe='')}/disconnect", request)
+
+    async def stop(self, container: str) -> None:
+        await self._ask_unless_gone("POST", f"/containers/{container}/stop")
 
     async def start(self, container: str) -> None:
         await self._ask("POST", f"/containers/{container}/start")

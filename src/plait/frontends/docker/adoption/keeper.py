@@ -134,6 +134,7 @@ class AdoptedNetworks(Part):
             failures.append(fault_kinds.SUBNETS_UNRESERVED(reason=error))
         faults = self._faults(await self._engine.networks())
         self._site.engine.faults.set("adopted networks", *failures, *faults)
+        await self._engine.release_ids(present)
         return not failures
 
     async def _recover_records(self, present: Mapping[str, PresentNetwork]) -> None:

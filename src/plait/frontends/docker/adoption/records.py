@@ -17,7 +17,11 @@ _NOTES = "adopted network"
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
-    """A container in a network. `settings`: those of `docker network connect`, as Docker's API has them."""
+    """A container in a network. `settings`: those of `docker network connect`, as Docker's API has them.
+
+    `first_network`: the name or id in its `--network`, which Docker looks up at every start. `is_held`: it
+    was waiting for its restart, and is stopped until it is connected.
+    """
 
     id: str
     name: str
@@ -25,6 +29,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     is_running: bool = False
     started_at: str = ""
+    first_network: str = ""
+    is_held: bool = False
 
     @property
     def fixed(self) -> list[str]:

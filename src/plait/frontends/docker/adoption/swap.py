@@ -6,10 +6,11 @@ Rule 3: a container that can't be connected keeps no other one waiting.
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
-from itertools import islice, takewhile
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -23,6 +24,7 @@ from plait.model.topology import span
 _ATTEMPTS = 3
 """Containers may start and stop meanwhile."""
 _MOST_GAPS = 256
+_ID = re.compile(r"[0-9a-f]{12,64}")
 
 
 def is_as_wanted(present: PresentNetwork, wanted: NetworkDefinition) -> bool:
@@ -40,7 +42,7 @@ def with_gaps(pool: AddressPool, members: Sequence[Member]) -> AddressPool:
     last = max((int(address) for address in used - fixed if address in assigned), default=0)
     gateway = ip_address(pool.gateway) if pool.gateway else next(iter(assigned.hosts()))
     taken = {*used, *fixed, gateway, ip_network(pool.prefix)[0], *map(ip_address, pool.reserved.values())}
-    below = map(ip_address, takewhile(lambda address: int(address) < last, assigned))
+    below = (assigned[index] for index in range(last - int(assigned[0])))
     most = min(_MOST_GAPS, assigned.num_addresses // 4)
     gaps = list(islice((address for address in below if address not in taken), most + 1))
     if len(gaps) > most or (pool.range and not pool.gateway):
@@ -81,6 +83,9 @@ class NetworkSwap:
     async def create(self, wanted: NetworkDefinition) -> str:
         """Create the network, and return its id. Stopped containers still have that of the former one."""
         await self._disconnect(await self._note_members())
+        named = {member.first_network for member in self._members.values()} - {self._name}
+        for id in filter(_ID.fullmatch, named):
+            await self._engine.keep_id(id, self._name)
         if wanted.driver == DRIVER:
             pools = tuple(AddressPool(pool.prefix, pool.gateway) for pool in wanted.pools)
             return await self._engine.create(replace(wanted, pools=pools), allocator=DRIVER)
