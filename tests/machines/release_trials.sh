@@ -9,7 +9,7 @@ all_trials() {
     a_busy_host_founds_a_cluster
     cloud_init_joins_a_host
     the_shop_is_split
-    on h1 <<<'systemctl restart docker'
+    on h1 <<<'plait docker setup; systemctl restart docker'
     follow docs/tutorial/two-servers.md '^### Publish a web server' h4
     names_outside_plait_resolve_as_before
     apt_upgrades_without_loss
@@ -135,8 +135,7 @@ the_shop_is_split() (
     walk docs/tutorial/shop.md '^## [1-4]' h4
     eventually h1 'curl -fsS http://localhost:8080/api/orders/2 | grep paid'
     on h4 <<<'cd shop; docker compose up -d; [ "$(docker ps --format {{.Names}} | sort | xargs)" = "shop-api-1 shop-worker-1" ]'
-    on h1 <<<'docker run -d --name plain --network shop_front nginx; plait doctor docker | grep "restart docker"
-        docker rm -f plain; plait doctor docker >said; ! grep "restart docker" said'
+    on h1 <<<'plait doctor docker >said; ! grep "restart docker" said'
     ip netns exec "$far" curl -fsSm 10 http://192.0.2.11:8080/api/orders/1
     walk docs/tutorial/shop.md '^## [5-6]' h4
 )

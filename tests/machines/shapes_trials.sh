@@ -49,17 +49,13 @@ sed -n 's/.*datapath with: //p' said | sh
 END
 }
 
-runs_shop() { # $1: a host that has just joined, and whose Docker needs a restart; the others: services
+runs_shop() { # $1: a host that has just joined; the others: services
     on "$1" <<END
 docker inspect -f {{.State.StartedAt}} old | cmp - started
 docker network create -d plait --ipam-driver plait -o plait.network=web web
 docker run -d --name on-$1 --network web --restart always --stop-timeout 0 nginx
-plait doctor docker | grep 'systemctl restart docker'
 END
-    [ "$1" != h2 ] || {
-        on h2 <<<'! docker exec on-h2 wget -qO- on-h1'
-        eventually h1 "plait status | grep \"h2.*can't resolve\""
-    }
+    [ "$1" != h2 ] || eventually h2 'docker exec on-h2 wget -qO- on-h1'
     on "$1" <<END
 systemctl restart docker
 plait doctor docker forwarding
