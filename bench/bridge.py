@@ -1,6 +1,6 @@
 """What a user of Docker feels: commands and DNS in a default cluster, beside Docker's bridge.
 
-    bench/run bridge [--turns 9] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT]
+    bench/run bridge [--turns 9] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT] [--brief]
 
 Claims, as ratios to the bridge: `docker run` at most 1.0, also with the host's first `-p`; `compose up` and
 `restart` of 20 services 1.1; a lookup of a service 2, and of a repeated outside name 1.2. The 200th start on
@@ -19,7 +19,7 @@ import socket
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from statistics import median
@@ -53,6 +53,7 @@ GOALS = {
     "DNS, a service": 2.0,
     "DNS, a repeated outside name": 1.2,
 }
+UP, RESTART, DOWN = ("up", "--detach"), ("restart", "-t0"), ("down", "-t0")
 CROWD, CROWD_GOAL = 200, 1.3
 FIRST_CLUSTER = "b61fbb31"
 """From this commit on, an earlier agent runs with today's options of a cluster."""
@@ -61,9 +62,9 @@ SETTLES_S = 0.5
 
 
 class Comparison:
-    def __init__(self, labs: dict[str, Lab], engines: dict[str, Engine], turns: int) -> None:
+    def __init__(self, labs: dict[str, Lab], engines: dict[str, Engine], turns: int, part: str) -> None:
         self.lab, self.engines, self.count = labs[PLAIT], engines, turns
-        self.record = Record("bridge")
+        self.record = Record("bridge", part=part)
         self._docker = f"Docker {engines[PLAIT].ask('GET', '/version')['Version']}"
         self.took_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
         self._cpu_ms: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
@@ -124,16 +125,24 @@ def run(sides: Comparison) -> None:
             sides.measure(f"docker rm{flag}", who, partial(engine.docker, "rm", "--force", "one"))
 
 
-def compose(sides: Comparison) -> None:
+def compose(sides: Comparison, commands: Sequence[tuple[str, str]] = (UP, RESTART, DOWN)) -> None:
     counts = []
     for who, engine in sides.turns():
         file, before = twenty_services(engine, on_plait=who != BRIDGE), commits(sides.lab)
-        for command in (("up", "--detach"), ("restart", "-t0"), ("down", "-t0")):
+        for command in commands:
             work = partial(engine.compose, f"--file={file}", *command, timeout_s=300)
             sides.measure(f"compose {command[0]}", who, work)
-            if (who, command[0]) == (PLAIT, "up"):
+            if (who, command) == (PLAIT, UP):
                 counts.append(commits(sides.lab) - before)
     sides.record.add("compose up, commits", counts, unit="", goal=at_most(BURST_COMMITS))
+
+
+def brief(sides: Comparison) -> None:
+    for who, engine in sides.turns(3 * sides.count):
+        sides.measure("docker run", who, partial(start, engine, "--name=one"))
+        engine.docker("rm", "--force", "one")
+    sides.report()
+    compose(sides, (UP, DOWN))
 
 
 def names(sides: Comparison) -> None:
@@ -225,6 +234,7 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
     parser.add_argument("--docker", default="sid")
     parser.add_argument("--earlier")
+    parser.add_argument("--brief", action="store_true", help="only `docker run`, `compose up` and `down`")
     options = parser.parse_args()
     if options.docker != "installed":
         use_docker_of(options.docker)
@@ -235,9 +245,9 @@ def main() -> None:
             labs[who], engines[who] = stack.enter_context(earlier_host(options.earlier))
         for engine in engines.values():
             engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
-        sides = Comparison(labs, engines, options.turns)
-        for part in options.parts:
-            parts[part](sides)
+        sides = Comparison(labs, engines, options.turns, "brief" if options.brief else "")
+        for part in [brief] if options.brief else [parts[name] for name in options.parts]:
+            part(sides)
             sides.report()
 
 

@@ -1,6 +1,6 @@
 """How long a new port takes: from the call that creates it to the first ping across hosts.
 
-    bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn] [--earlier COMMIT]
+    bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn] [--earlier COMMIT] [--brief]
     scripts/kernel -- bench/run port-up --scales 0       in the kernel datapath
 
 Claims: no slower than OVN in an empty cluster, at most 0.25 times its time beside 10,000 ports, and flat:
@@ -86,6 +86,8 @@ def measure(
     empty: Sequence[Contender],
     scales: Sequence[int],
     runs: int,
+    *,
+    with_steps: bool,
 ) -> None:
     """Measure all scales. `empty` never grow: each is the baseline of one contender at the last scale."""
     fars = {contender.lab.name: far_end(contender) for contender in (*contenders, *empty)}
@@ -112,7 +114,7 @@ def measure(
                 goal = at_most(FLAT) if isinstance(full, Plait) else None
                 at = f"{scale:,} against 0 ports"
                 record.add("port-up, growth", [ratio], who=full.name, at=at, unit="×", goal=goal)
-        if scale in (scales[0], scales[-1]) and not uses_kernel_datapath():
+        if scale in (scales[0], scales[-1]) and with_steps:
             number = parts(record, contenders, fars, scale, number)
 
 
@@ -166,24 +168,34 @@ def main() -> None:
     parser.add_argument("--scales", default="0,10000", help="background ports, rising")
     parser.add_argument("--without-ovn", action="store_true")
     parser.add_argument("--earlier")
+    parser.add_argument("--brief", action="store_true", help="only etcd, without growth and single steps")
     options = parser.parse_args()
-    record = Record("port-up", part="kernel" if uses_kernel_datapath() else "")
+    record = Record("port-up", part="kernel" if uses_kernel_datapath() else "brief" if options.brief else "")
     lack = missing()
     if lack:
         print(f"without OVN: {lack}", file=sys.stderr)
     with ExitStack() as stack:
         contenders: list[Contender] = [
-            stack.enter_context(plait(f"b{os.getpid()}-{store}", store)) for store in ("etcd", "sqlite")
+            stack.enter_context(plait(f"b{os.getpid()}-{store}", store))
+            for store in (("etcd",) if options.brief else ("etcd", "sqlite"))
         ]
-        if contenders[0].lab.settings.datapath == USERSPACE:
+        if contenders[0].lab.settings.datapath == USERSPACE and not options.brief:
             contenders.append(stack.enter_context(plait(f"b{os.getpid()}-slow", "etcd", fast_path="off")))
         if options.earlier:
             contenders.append(stack.enter_context(earlier(options.earlier)))
         scales = [int(scale) for scale in options.scales.split(",")]
-        empty = [stack.enter_context(plait(f"b{os.getpid()}-etcd-0", "etcd"))] if scales[-1] else []
+        has_growth = scales[-1] and not options.brief
+        empty = [stack.enter_context(plait(f"b{os.getpid()}-etcd-0", "etcd"))] if has_growth else []
         if not (lack or options.without_ovn):
             contenders.append(stack.enter_context(ovn(f"b{os.getpid()}-ovn")))
-        measure(record, contenders, empty, scales, options.runs)
+        measure(
+            record,
+            contenders,
+            empty,
+            scales,
+            options.runs,
+            with_steps=not (options.brief or uses_kernel_datapath()),
+        )
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from plait.net.namespaces import inside
 ROUNDS = 3
 PORT = {
     "store requests": 4,  # The port, its announcement, and a read and a commit for its status.
-    "OVSDB transactions": 2,
+    "OVSDB transactions": 1,
     "flushes of zones": 1,
     "bundles": 1,
     "flow-mods": 19,

@@ -416,6 +416,8 @@ class SwitchDatabase(Part):
                 await vswitch.unplug(gone)
                 for part in self._parts.of(DevicePart):
                     await part.unplugged(gone)
+            # A new port may wait for its network, and its device is sealed meanwhile.
+            self._unsealed.update(request.device for id, request in wanted.items() if id not in requested)
             await self._isolate_devices()
             await self._plug(vswitch, wanted, requested)
 
