@@ -73,6 +73,17 @@ async def test_starts_that_never_pause_are_stored(intent, h1, h2):
 
 
 @in_cluster()
+async def test_a_start_that_was_stored_half_done_is_reported_once_more_at_its_end(intent, h1, h2):
+    port, reports = await begin(h1, 1), []
+    await h1.own.write()
+    h1.own.on_stored = reports.append
+    await h1.own.intent("default").ports.set(port.id, aliases=("c1",))
+    assert h1.own.is_unstored(port.id)
+    await asyncio.sleep(2 * AT_ONCE_S)
+    assert (h1.own.is_unstored(port.id), reports) == (False, [{port.id}])
+
+
+@in_cluster()
 async def test_a_burst_delays_the_sync_of_its_ports_but_not_of_policy(intent, h1, h2):
     before = h1.disk.synced
     await begin(h1, 1)

@@ -74,7 +74,7 @@ class OwnPorts(Part):
         self._is_due, self._is_unsynced = asyncio.Event(), asyncio.Event()
         self._has_unsynced_intent = asyncio.Event()
         self._unstored: set[str] = set()
-        self._note_unstored()
+        self._note_unstored(self.records.pending)
         self._begun = self._finished = 0
         """The numbers of the last pass of `write` that has begun, and of the last that has succeeded."""
         self._may_write = True
@@ -234,20 +234,22 @@ class OwnPorts(Part):
             )
 
     async def _write_changes(self) -> None:
-        self._note_unstored()
+        self._note_unstored(self.records.pending)
         await self.writer.write()
         if stored := {port for port in self._unstored if not self.is_unstored(port)}:
             self._unstored -= stored
             self.on_stored(stored)
 
-    def _note_unstored(self) -> None:
-        ports = (key.rpartition("/")[2] for key in self.records.pending if key.startswith(keys.BOUND))
+    def _note_unstored(self, changed: Collection[str]) -> None:
+        ports = (key.rpartition("/")[2] for key in changed if key.startswith(keys.BOUND))
         self._unstored.update(filter(self.is_unstored, ports))
 
     def is_unstored(self, port: str) -> bool:
-        """Whether a port (an id) exists, and has yet to be created in the store."""
+        """Whether a port (an id) exists, and the store lacks it or a further step of its start."""
         change = self.records.pending.get(keys.bound(self.records.host, port))
-        return change is not None and change.is_new and change.value is not None
+        if change is None or change.value is None:
+            return False
+        return change.is_new or not change.fields.isdisjoint(("namespace", "aliases"))
 
     async def stored(self) -> bool:
         """Wait until a store that answers has all changes, so that a user's next command finds them."""
@@ -321,6 +323,7 @@ class OwnPorts(Part):
             await retry.pause()
 
     def _records_changed(self, changed: Collection[str]) -> None:
+        self._note_unstored(changed)
         self._is_unsynced.set()
         if any(key not in self.records.pending for key in changed):
             self._has_unsynced_intent.set()
