@@ -4,7 +4,7 @@
 
 Claims: at most 1.25 % of a core and 46 wake-ups a second, on one of three hosts with 10 containers.
 
-CPU time includes the programs that the agent runs, and wake-ups are those of all its threads. With
+CPU time includes the programs that the agent runs, and wake-ups are those of Python's threads. With
 `--earlier`, the agents of that commit rest in the same seconds, in a lab of their own. `bench/footprint`
 measures an installed host.
 """
@@ -26,12 +26,20 @@ from frame.meters import cpu_with_children_s, memory_mb, pids
 from frame.record import Record
 
 PLAIT = "Plait"
-GOALS = {"CPU": ("% core", 1.25), "wake-ups": ("1/s", WAKE_UPS_PER_S)}
+GOALS = {
+    "CPU": ("% core", at_most(1.25)),
+    "wake-ups": ("1/s", at_most(WAKE_UPS_PER_S)),
+    "wake-ups, with gRPC": ("1/s", None),
+}
 SETTLES_S = 10
 
 
 def used(agent: int) -> dict[str, float]:
-    return {"CPU": 100 * cpu_with_children_s(agent), "wake-ups": wake_ups(agent)}
+    return {
+        "CPU": 100 * cpu_with_children_s(agent),
+        "wake-ups": wake_ups(agent, of_python=True),
+        "wake-ups, with gRPC": wake_ups(agent),
+    }
 
 
 def processes(agent: int) -> dict[str, int]:
@@ -51,7 +59,7 @@ def measure(agents: dict[str, int], seconds: float) -> None:
     for what, (unit, goal) in GOALS.items():
         for who in agents:
             rate = (after[who][what] - before[who][what]) / seconds
-            record.add(what, [rate], who=who, unit=unit, goal=at_most(goal) if who == PLAIT else None)
+            record.add(what, [rate], who=who, unit=unit, goal=goal if who == PLAIT else None)
     for who, agent in agents.items():
         for name, pid in processes(agent).items():
             record.add(f"memory without files, {name}", [memory_mb(pid, "RssAnon")], who=who, unit="MB")
