@@ -103,7 +103,7 @@ def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork])
 
 def host_lines(config: Config, here: Collection[str], containers: Sequence[Container] = ()) -> list[str]:
     """Return the file with which Compose starts only these services. `containers`: the project's, here."""
-    lines = []
+    lines: list[str] = []
     for name, service in config.services.items():
         own = [each for each in containers if each.service == name]
         fields = list(_resolver_lines(service, own) if name in here else _elsewhere(own))

@@ -282,7 +282,7 @@ def _ttl_s(message: "dns.message.Message") -> int:
     if message.answer:
         return min(MAX_TTL_S, *(each.ttl for each in (*message.answer, *message.authority)))
     for each in message.authority:
-        if each.rdtype == Type.SOA:
+        if int(each.rdtype) == Type.SOA:
             return min(MAX_NEGATIVE_TTL_S, each.ttl, int(each[0].minimum))
     return 0
 
