@@ -17,6 +17,7 @@ all_trials() {
     plait_is_removed
     the_first_tutorial_is_followed
     a_server_reboots
+    the_switch_is_upgraded_without_its_agent
     the_guides_build_on_it
 }
 
@@ -249,6 +250,27 @@ a_server_reboots() {
     [ "$(on h2 <<<"$forwarding")" = "$before" ] || fail "h2 had '$before', and has '$(on h2 <<<"$forwarding")'"
     routes_for_no_neighbour h2
     within 60 "a visitor is served" fetches http://192.0.2.11/large
+}
+
+the_switch_is_upgraded_without_its_agent() {
+    say "Open vSwitch's package is installed again on h2, whose agent is stopped"
+    on h2 <<'END'
+one=$(docker exec two ping -c 1 one | sed -n '1s/.*(\(.*\)).*/\1/p')
+systemd-run --unit pinger -p StandardOutput=file:/root/pings \
+    nsenter -n -t "$(docker inspect -f '{{.State.Pid}}' two)" ping -D -i 0.02 "$one"
+systemctl stop plait-agent
+before=$(pidof ovs-vswitchd)
+apt-get install --reinstall openvswitch-switch openvswitch-common
+[ "$(pidof ovs-vswitchd)" != "$before" ]
+docker exec two sh -c "for try in \$(seq 30); do ping -c 1 -W 1 $one && exit; done; false"
+[ "$(systemctl is-active plait-agent)" = inactive ]
+systemctl kill --signal INT pinger
+systemctl start plait-agent
+started=$(date +%s.%N -d "$(systemctl show --value --timestamp=us -p ExecMainStartTimestamp ovs-vswitchd)")
+awk -F '[][]' -v started="$started" '/bytes from/ { if (last && $2 - last > pause) { pause = $2 - last; end = $2 }; last = $2 }
+    END { printf "traffic paused for %.2f s, and returned %.2f s after the switch had started\n", pause, end - started }' /root/pings
+plait status --wait 60
+END
 }
 
 the_guides_build_on_it() {
