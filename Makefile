@@ -89,7 +89,7 @@ soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--f
 	@scripts/setup $(LAB_TESTS) bgp docker
 	@$(AS_ROOT) $(BIN)/python -m tests.soak $(SOAK)
 
-bench: setup ## Measure, for minutes (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
+bench: setup ## Measure, for over an hour (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
 	@scripts/setup wrk:wrk
 	@$(AS_ROOT) bench/run $(BENCH)
 
