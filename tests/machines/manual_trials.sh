@@ -16,7 +16,9 @@ all_trials() {
     the_shop_is_deployed_ten_times
     plait_is_removed
     the_first_tutorial_is_followed
+    a_running_bridge_is_adopted
     a_server_reboots
+    the_adoption_is_undone
     the_switch_is_upgraded_without_its_agent
     the_guides_build_on_it
 }
@@ -238,6 +240,20 @@ the_first_tutorial_is_followed() {
     within 60 "a visitor is served" fetches http://192.0.2.11/large
 }
 
+site_on() { # $1: a driver; the site's process is its first one, and serves a visitor in a network of this driver
+    on h1 <<<"docker inspect -f {{.State.StartedAt}} site | cmp - started; docker network inspect -f {{.Driver}} proxy | grep -x $1"
+    within 30 "a visitor is served by the site" fetches http://192.0.2.11:8090/large
+}
+
+a_running_bridge_is_adopted() {
+    walk docs/how-to/adopt.md '^# Adopt a running server'
+    on h1 <<<'docker inspect -f {{.State.StartedAt}} site >started'
+    site_on bridge
+    walk docs/how-to/adopt.md '^## Adopt networks|^## Let a second host join'
+    site_on plait
+    routes_for_no_neighbour h1
+}
+
 a_server_reboots() {
     say "h2 reboots, loses what only its kernel had, and forwards as before"
     local before forwarding='iptables -S FORWARD | head -n 1; sysctl net.ipv4.ip_forward'
@@ -250,6 +266,13 @@ a_server_reboots() {
     [ "$(on h2 <<<"$forwarding")" = "$before" ] || fail "h2 had '$before', and has '$(on h2 <<<"$forwarding")'"
     routes_for_no_neighbour h2
     within 60 "a visitor is served" fetches http://192.0.2.11/large
+}
+
+the_adoption_is_undone() { # h2 has rebooted meanwhile.
+    on h2 <<<'docker run --rm --network proxy alpine ping -c 1 site'
+    OWN_VALUES='/ rm /d' walk docs/how-to/adopt.md '^## Undo it'
+    site_on bridge
+    OWN_VALUES='/--undo/d' walk docs/how-to/adopt.md '^## Undo it'
 }
 
 the_switch_is_upgraded_without_its_agent() {

@@ -178,9 +178,14 @@ def docker(*arguments: str) -> str:
 
 
 def present_networks() -> dict[str, Network]:
-    """Return Docker's networks with their drivers and options, by name."""
+    """Return Docker's networks by name, without their subnets and labels."""
     return {
-        shown["Name"]: Network(shown["Name"], driver=shown["Driver"], driver_opts=shown["Options"] or {})
+        shown["Name"]: Network(
+            shown["Name"],
+            internal=shown["Internal"],
+            driver=shown["Driver"],
+            driver_opts=shown["Options"] or {},
+        )
         for shown in _inspected("network", "--quiet")
     }
 

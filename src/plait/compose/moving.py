@@ -259,6 +259,11 @@ class Mover:
                 remarks.append(f"network {network.name!r} stays as it is, because it has another driver")
             elif network.driver != DRIVER or self._driver(network.name) == BRIDGE:
                 own.append(network.definition(self.config.name, key))
+        remarks += (
+            f"the files' change of 'internal' does not apply to network {each.name!r}: give it a new name"
+            for each in own
+            if each.name in self._networks and self._networks[each.name].internal != each.is_internal
+        )
         for name in [name for name in external if own and self._driver(name) == BRIDGE]:
             remarks.append(
                 f"the external network {name!r} stays a bridge: 'plait docker adopt {name}' adopts it"

@@ -260,6 +260,8 @@ def test_nothing_stops_when_the_move_is_refused(notes):
     }.items():
         notes.write({"compose.override.yaml": f"services: {{app: {{labels: {{{label}}}}}}}"})
         refused(says)
+    notes.write({"compose.override.yaml": "networks: {default: {internal: true}}"})
+    assert "change of 'internal' does not apply" in notes.move("--dry-run")
 
 
 def test_a_failed_deployment_names_what_is_down_and_keeps_the_log(notes):
