@@ -4,7 +4,7 @@
 
 Claims: at most 1.25 % of a core and 46 wake-ups a second, on one of three hosts with 10 containers.
 
-CPU time includes the programs that the agent runs, and wake-ups are those of Python's threads. With
+CPU time includes the programs that the agent runs, and the goal for wake-ups gRPC's threads. With
 `--earlier`, the agents of that commit rest in the same seconds, in a lab of their own. `bench/footprint`
 measures an installed host.
 """
@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
 from tests.earlier import unpack
-from tests.lab.costs import WAKE_UPS_PER_S, ten_containers, wake_ups
+from tests.lab.costs import ten_containers, wake_ups
 
 from frame.figures import at_most
 from frame.meters import cpu_with_children_s, memory_mb, pids
@@ -28,8 +28,8 @@ from frame.record import Record
 PLAIT = "Plait"
 GOALS = {
     "CPU": ("% core", at_most(1.25)),
-    "wake-ups": ("1/s", at_most(WAKE_UPS_PER_S)),
-    "wake-ups, with gRPC": ("1/s", None),
+    "wake-ups": ("1/s", None),
+    "wake-ups, with gRPC": ("1/s", at_most(46)),
 }
 SETTLES_S = 10
 
