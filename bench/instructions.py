@@ -145,10 +145,8 @@ def use_whole_batches(lab: Lab) -> None:
             subprocess.check_output(["ip", "netns", "exec", namespace, "sh", "-ec", lines])
 
 
-def count(lab: Lab, program: str, load: Load, contender: Contender) -> float:
-    """Return the instructions for a unit of the load."""
-    numbers = contender.port, load.connections, load.requests, load.request_bytes
-    namespaces = (netns.RUN_NETNS / each.namespace for each in contender.ends)
+@contextmanager
+def agents_stopped(lab: Lab) -> Iterator[None]:
     with ExitStack() as stack:
         for host in map(lab.host, OURS):
             agent = host.agent
@@ -157,6 +155,14 @@ def count(lab: Lab, program: str, load: Load, contender: Contender) -> float:
             stack.callback(agent.id.signal, signal.SIGCONT)
             # The switch would spend this turn's instructions on the cached flows of the last one.
             host.switch.appctl("revalidator/purge")
+        yield
+
+
+def count(lab: Lab, program: str, load: Load, contender: Contender) -> float:
+    """Return the instructions for a unit of the load."""
+    numbers = contender.port, load.connections, load.requests, load.request_bytes
+    namespaces = (netns.RUN_NETNS / each.namespace for each in contender.ends)
+    with agents_stopped(lab):
         busy_ns = subprocess.check_output([program, contender.address, *map(str, numbers), *namespaces])
     return int(busy_ns) / load.units
 

@@ -50,14 +50,14 @@ def connect(hosts: Sequence[LabHost], stack: ExitStack) -> None:
         netns.ip_batch(lines, namespace=host.namespace)
 
 
-def bridged(lab: Lab, host: LabHost) -> Endpoint:
-    """Return a container on a bridge in the host's subnet, without Docker."""
+def bridged(lab: Lab, host: LabHost, number: int = 0) -> Endpoint:
+    """Return a container on a bridge in the host's subnet, without Docker. Number 0 creates the bridge."""
     gateway = _HOST.format(host.index)
-    mac, address = f"02:00:00:00:00:{host.index:02x}", f"{gateway}0/24"
+    mac, address = f"02:00:00:00:{number:02x}:{host.index:02x}", f"{gateway}{number}/24"
     end = lab.plain_endpoint(
-        f"plain-{host.name}", host.name, mac=mac, addresses=(address,), mtu_bytes=MTU_BYTES
+        f"plain{number}-{host.name}", host.name, mac=mac, addresses=(address,), mtu_bytes=MTU_BYTES
     )
-    bridge = ["link add docker0 up type bridge", f"addr add {gateway}/24 dev docker0"]
+    bridge = ["link add docker0 up type bridge", f"addr add {gateway}/24 dev docker0"] if number == 0 else []
     netns.ip_batch([*bridge, f"link set {end.device} master docker0"], namespace=host.namespace)
     netns.ip_batch([f"route replace default via {gateway}"], namespace=end.namespace)
     netns.configure(host.namespace, {"ipv4/ip_forward": 1})

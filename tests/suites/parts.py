@@ -40,8 +40,11 @@ GATE = {
     "policy": (
         "policy",
         "test_shares.py::test_a_port_with_too_many_connections_opens_no_more_until_they_have_ended",
+        "test_shares.py::test_the_status_names_a_port_before_it_reaches_its_limit",
     ),
     "services": ("services",),
+    # The kernel's tracker is small, and keeps closed connections for two minutes.
+    "load": ("load",),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.
     "mesh": ("mesh", "mesh/test_offloads.py::test_kernel_wireguard_gets_whole_segments"),
     # The kernel keeps cached flows and connections while the agent or the switch is down.

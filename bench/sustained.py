@@ -1,0 +1,282 @@
+"""Sustained load on a stock kernel with 1 GB, beside the same programs on a bridge like Docker's.
+
+    bench/run sustained [--seconds 300] [--rate 30] [--runs 3] [--suite bookworm]
+
+Claim: no request fails at a rate that the bridge holds. For the same instructions, Plait's proxy serves at
+least 0.9 times the requests of a Caddy with its defaults, and a host 0.85 times the short connections.
+
+The lab of `tests/lab/load` runs in QEMU, whose clock counts instructions, so this machine may be busy. Two
+further hosts route their bridges over WireGuard. First each load is counted alone, with the agents stopped.
+Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets.
+"""
+
+import argparse
+import json
+import os
+import platform
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager
+from itertools import product
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.lab.load import scene
+from tests.lab.load.scene import PLACES, Side, Wrk
+
+from frame.figures import at_least, at_most
+from frame.pair import take_large_packets
+from frame.record import Record
+from instructions import FRAME, LIKE_DOCKER, THEIRS, agents_stopped
+from peers import plain_wireguard
+from plait.features.port_limits.tracker import KernelTracker
+from plait.lab import netns
+from plait.lab.endpoint import Endpoint
+from plait.lab.errors import require
+from plait.lab.lab import Lab
+from plait.net.netlink_messages import ask
+
+BRIDGE, PLAIT = "bridge", "Plait"
+BARE = "bare connections within a host"
+RATIO = "work per instruction against the bridge"
+GOALS = {
+    "failed requests": at_most(0),
+    **{f"{RATIO}: HTTPS, {place}": at_least(0.9) for place in PLACES.values()},
+    **{f"{RATIO}: {what}": at_least(0.85) for what in (BARE, "short connections to a service")},
+}
+AS_POSTGRES = "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"
+
+
+def postgres(program: str) -> str:
+    return str(max(Path("/usr/lib/postgresql").glob(f"*/bin/{program}")))
+
+
+def machine_busy_ns() -> int:
+    idle_ns = re.findall(r"idle_sleeptime *: (\d+)", Path("/proc/timer_list").read_text())[0]
+    return time.monotonic_ns() - int(idle_ns)
+
+
+class Pgbench(NamedTuple):
+    """A query on a new connection. PostgreSQL forks for each, so it gets a twentieth of the others' load."""
+
+    client: Endpoint
+    address: str
+    folder: Path
+
+    def hold(self, per_s: float, seconds: int) -> tuple[int, int]:
+        done = self._run(f"--rate={per_s / 20}", f"--time={seconds}")
+        return sum(map(int, re.findall(r"actually processed: (\d+)", done.stdout))), bool(done.returncode)
+
+    def busy_ns(self, requests: int) -> float:
+        began_ns = machine_busy_ns()
+        self._run(f"--transactions={requests}").check_returncode()
+        return machine_busy_ns() - began_ns
+
+    def _run(self, *options: str) -> subprocess.CompletedProcess[str]:
+        inside = "nsenter", f"--net={netns.RUN_NETNS / self.client.namespace}", postgres("pgbench")
+        target = f"host={self.address} user=postgres sslmode=disable gssencmode=disable connect_timeout=2"
+        command = *inside, "-C", "-n", f"--file={self.folder}/query.sql", *options, target
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+class Exchanges(NamedTuple):
+    """Connections with 64 bytes each way, between two threads in C that do nothing else."""
+
+    client: Endpoint
+    server: Endpoint
+    folder: Path
+
+    def busy_ns(self, requests: int) -> float:
+        namespaces = (netns.RUN_NETNS / end.namespace for end in (self.client, self.server))
+        numbers = map(str, (7000, requests, 1, 64))
+        return int(
+            subprocess.check_output([self.folder / "exchanges", self.server.v4, *numbers, *namespaces])
+        )
+
+
+Load = Wrk | Pgbench | Exchanges
+Loads = Mapping[str, Load]
+
+
+def on_bridge(lab: Lab, stack: ExitStack) -> Side:
+    hosts = [lab.host(name) for name in THEIRS]
+    for host in hosts:
+        host.switch.kill_vswitchd()
+    plain_wireguard.connect(hosts, stack)
+    near, far = (plain_wireguard.bridged(lab, host) for host in hosts)
+    client, proxy = (plain_wireguard.bridged(lab, hosts[0], number) for number in (1, 2))
+    for port, to in ((443, f"{proxy.v4}:443"), (scene.PUBLISHED_PORT, f"{near.v4}:80")):
+        hosts[0].run("nft", f"add rule ip docker published tcp dport {port} dnat to {to}")
+    servers, tls = {"near": near, "remote": far}, " ".join(scene.certificate(lab))
+    (file := lab.directory / "Caddyfile").write_text(
+        "".join(
+            f"{name}.example.com {{\ntls {tls}\nreverse_proxy {end.v4}:80\n}}\n"
+            for name, end in servers.items()
+        )
+    )
+    for server in servers.values():
+        scene.serve_page(lab, server)
+    scene.serve(
+        lab, proxy.namespace, 443, ("env", f"HOME={lab.directory}", "caddy", "run", f"--config={file}")
+    )
+    return Side(client, servers, {name: end.v4 for name, end in servers.items()})
+
+
+@contextmanager
+def contenders(folder: Path) -> Iterator[tuple[Lab, dict[str, tuple[Side, Loads]]]]:
+    with Lab.up("sustained", hosts=4, provider=True, encryption=True) as lab, ExitStack() as stack:
+        take_large_packets(lab)
+        lab.provider.remove_filter()
+        for host in lab.hosts.values():
+            host.run("nft", LIKE_DOCKER)
+        sides = {BRIDGE: on_bridge(lab, stack), PLAIT: scene.on_plait(lab, dns=False, lease_ttl_s=120)}
+        without_groups = {
+            BRIDGE: (sides[BRIDGE].client, sides[BRIDGE].servers["near"]),
+            PLAIT: tuple(lab.endpoint(name, network="web", host="h1") for name in ("one", "two")),
+        }
+        everyone: dict[str, tuple[Side, Loads]] = {}
+        for who, side in sides.items():
+            loads: dict[str, Load] = dict(scene.web_loads(lab, side))
+            loads[BARE] = Exchanges(*without_groups[who], folder)
+            for name, place in PLACES.items():
+                server = (
+                    *AS_POSTGRES,
+                    postgres("postgres"),
+                    "-iF",
+                    "-k",
+                    "",
+                    "-B128",
+                    f"-D{folder}/{who}-{name}",
+                )
+                scene.serve(lab, side.servers[name].namespace, scene.DATABASE_PORT, server)
+                loads[f"pgbench -C, {place}"] = Pgbench(side.client, side.addresses[name], folder)
+            everyone[who] = side, loads
+        yield lab, everyone
+
+
+def report(what: str, values: list[float], who: str, unit: str) -> None:
+    figure = {"what": what, "values": values, "who": who, "unit": unit, "at": platform.release()}
+    print(json.dumps(figure), flush=True)
+
+
+def count(lab: Lab, what: str, everyone: Mapping[str, tuple[Side, Loads]], runs: int) -> None:
+    """Report the instructions and the tracker's new entries for a request."""
+    costs: dict[str, list[float]] = {who: [] for who in everyone}
+    for who, (side, loads) in everyone.items():
+        load = loads[what]
+        # Caddy collects its garbage every few hundred requests.
+        requests = 12 if isinstance(load, Pgbench) else 1000 if what.startswith("HTTPS,") else 200
+        sent = requests + (1 if isinstance(load, Pgbench) else requests // 4)
+        load.busy_ns(8)
+        with agents_stopped(lab):
+            netns.inside(side.client.host.namespace, flush_tracker)
+            costs[who] = [load.busy_ns(requests) / requests for _ in range(runs)]
+            report(f"entries for a request: {what}", [side.entries() / sent / runs], who, "entries")
+        report(f"a request: {what}", costs[who], who, "instructions")
+    ratios = [theirs / ours for theirs, ours in zip(costs[BRIDGE], costs[PLAIT], strict=True)]
+    report(f"{RATIO}: {what}", ratios, PLAIT, "×")
+
+
+def flush_tracker() -> None:
+    """IPCTNL_MSG_CT_DELETE without a tuple, in the caller's namespace."""
+    list(ask(12, 1 << 8 | 2, 4, bytes(4)))
+
+
+def hold(who: str, side: Side, loads: Loads, per_s: float, seconds: int) -> None:
+    paced = [load for load in loads.values() if not isinstance(load, Exchanges)]
+    with ThreadPoolExecutor(len(paced)) as pool:
+        running, most = [pool.submit(load.hold, per_s, seconds) for load in paced], 0
+        while wait(running, timeout=2).not_done:
+            most = max(most, side.entries())
+    answered, failed = map(sum, zip(*(each.result() for each in running), strict=True))
+    report("answered requests", [answered], who, "requests")
+    report("failed requests", [failed], who, "requests")
+    report("most entries in the tracker", [most], who, "entries")
+    report("size of the tracker", [tracker_size()], who, "entries")
+
+
+def tracker_size() -> int:
+    return int((scene.TRACKER / "nf_conntrack_max").read_text())
+
+
+def measure(options: argparse.Namespace) -> None:
+    with contenders(options.inside) as (lab, everyone):
+        for what in everyone[PLAIT][1] if options.runs else ():
+            count(lab, what, everyone, options.runs)
+        if options.seconds:
+            hold(BRIDGE, *everyone[BRIDGE], options.rate, options.seconds)
+            # A server's agent does this itself. Those of a lab are not in the machine's first namespace.
+            KernelTracker().adjust(0, tracker_size())
+            hold(PLAIT, *everyone[PLAIT], options.rate, options.seconds)
+
+
+def prepare(folder: Path) -> None:
+    """Do here what would take minutes in the emulated machine."""
+    subprocess.run([sys.executable, "-m", "compileall", "-q", "src", "bench", "tests/lab/load"], check=True)
+    subprocess.run(["gcc", "-O2", "-pthread", "-o", folder / "exchanges", FRAME / "exchanges.c"], check=True)
+    (folder / "query.sql").write_text("SELECT 1;\n")
+    shutil.chown(folder, "postgres")
+    initdb = (
+        *AS_POSTGRES,
+        postgres("initdb"),
+        "--no-sync",
+        "--no-locale",
+        "--wal-segsize=1",
+        "-Atrust",
+        "data",
+    )
+    subprocess.run(initdb, cwd=folder, check=True, stdout=subprocess.DEVNULL)
+    (folder / "data/pg_hba.conf").write_text("host all all all trust\n")
+    (folder / "data/postgresql.auto.conf").write_text("dynamic_shared_memory_type=sysv\nautovacuum=off\n")
+    for who, name in product((BRIDGE, PLAIT), PLACES):
+        subprocess.run(["cp", "-a", "data", f"{who}-{name}"], cwd=folder, check=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--seconds", type=int, default=300, help="of sustained load; 0: only count")
+    parser.add_argument("--rate", type=float, default=30, help="requests a second, of each load")
+    parser.add_argument("--runs", type=int, default=3, help="of each count; 0: only hold the load")
+    parser.add_argument("--suite", default="bookworm", help="a release of Debian")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.inside:
+        measure(options)
+        return
+    require("wrk", "pgbench", "caddy", "nginx")
+    record = Record("sustained")
+    with tempfile.TemporaryDirectory() as folder:
+        prepare(Path(folder))
+        command = (
+            FRAME / "emulated",
+            options.suite,
+            sys.executable,
+            __file__,
+            *sys.argv[1:],
+            "--inside",
+            folder,
+        )
+        with subprocess.Popen(
+            command,
+            env=os.environ | {"MEMORY": "1G"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            text=True,
+        ) as machine:
+            for line in machine.stdout or ():
+                if line.startswith("{"):
+                    figure = json.loads(line)
+                    record.add(**figure, goal=GOALS.get(figure["what"]))
+                else:
+                    print(line, end="", file=sys.stderr)
+    sys.exit(machine.returncode)
+
+
+if __name__ == "__main__":
+    main()
