@@ -132,15 +132,25 @@ class NetworkEngine:
             for listed in await self._ask("GET", "/containers/json?all=true")
             if network is None or network in ((listed["NetworkSettings"] or {}).get("Networks") or ())
         ]
-        inspected = await asyncio.gather(*map(self.container, ids))
+        inspected = await asyncio.gather(*(self.container(id, network) for id in ids))
         members = (c for c in inspected if c is not None and (network is None or network in c.networks))
         return sorted(members, key=lambda container: container.name)
 
-    async def container(self, id: str) -> Inspection | None:
-        """None: it is gone, or is being removed."""
+    async def container(self, id: str, network: str | None) -> Inspection | None:
+        """None: it is gone, or is being removed.
+
+        After a failed `Join`, Docker still shows the deleted endpoint. So that in `network` is checked there.
+        """
         shown = await self._ask_unless_gone("GET", f"/containers/{id}/json")
-        is_gone = shown is None or shown["State"]["Status"] in ("removing", "dead")
-        return None if is_gone else Inspection(shown)
+        if shown is None or shown["State"]["Status"] in ("removing", "dead"):
+            return None
+        container = Inspection(shown)
+        if network is not None and container.has_endpoint(network):
+            endpoint = container.networks[network]
+            joined = await self._ask_unless_gone("GET", f"/networks/{endpoint['NetworkID']}")
+            if joined is None or id not in (joined["Containers"] or ()):
+                endpoint["EndpointID"] = ""
+        return container
 
     async def create(self, network: NetworkDefinition, *, allocator: str) -> str:
         """Create a network, and return its id."""
@@ -157,9 +167,11 @@ class NetworkEngine:
             "Labels": network.labels,
             "Internal": network.is_internal,
             "Attachable": network.is_attachable,
-            "EnableIPv4": network.has_ipv4,
-            "EnableIPv6": network.has_ipv6,
         }
+        for version, is_enabled in ((4, network.has_ipv4), (6, network.has_ipv6)):
+            # Docker drops the option if the request has the field.
+            if network.options.get(f"com.docker.network.enable_ipv{version}") != str(is_enabled).lower():
+                request[f"EnableIPv{version}"] = is_enabled
         return str((await self._ask("POST", "/networks/create", request))["Id"])
 
     async def default_bridge(self, name: str) -> NetworkDefinition:

@@ -95,8 +95,11 @@ class NetworkSwap:
     async def connect(self, id: str, wanted: NetworkDefinition) -> None:
         """Connect all members to the network, and start those that have failed for the lack of it."""
         members = sorted((self._within(member, wanted) for member in self._members.values()), key=_turn)
-        inspected = await asyncio.gather(*(self._engine.container(member.id) for member in members))
-        absent = [m for m, now in zip(members, inspected, strict=True) if now and self._lacks(now)]
+        inspected = await asyncio.gather(
+            *(self._engine.container(member.id, self._name) for member in members)
+        )
+        pairs = zip(members, inspected, strict=True)
+        absent = [member for member, now in pairs if now and self._lacks(now) and not now.is_restarting]
         docker = await self._networks.find(id) if wanted.driver == DRIVER else None
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -123,7 +126,16 @@ class NetworkSwap:
         if new := {member.id: member for member in present if member.id not in self._members}:
             self._members |= new
             await self._save(tuple(self._members.values()))
+        await _all(map(self._hold, containers))
         return containers
+
+    async def _hold(self, container: Inspection) -> None:
+        """Stop a container between two restarts: Docker refuses to connect it, or leaks its endpoint."""
+        if container.is_restarting:
+            id = container.shown["Id"]
+            self._members[id] = replace(self._members[id], is_held=True)
+            await self._save(tuple(self._members.values()))
+            await self._engine.stop(id)
 
     async def _disconnect(self, containers: Iterable[Inspection]) -> None:
         await _all(self._engine.disconnect(self._name, container.shown["Id"]) for container in containers)
@@ -147,23 +159,25 @@ class NetworkSwap:
 
     async def _disconnect_if_wrong(self, member: Member) -> None:
         """A container that starts without any network joins its first one, but without its settings."""
-        container = await self._engine.container(member.id)
+        container = await self._engine.container(member.id, self._name)
         if container is None or self._lacks(container):
             return
         now = container.member_of(self._name)
         has_names = set(member.settings.get("Aliases", ())) <= set(now.settings.get("Aliases", ()))
         has_addresses = set(_needed(member, container)) <= set(now.addresses)
         if not (has_names and has_addresses and member.fixed in ([], now.fixed)):
+            await self._hold(container)
             await self._disconnect([container])
 
     async def _complete(self, member: Member) -> None:
         """Connect a member that is still absent: with its addresses as fixed ones, or else with any."""
         refusal = None
         for attempt in range(_ATTEMPTS):
-            if (container := await self._engine.container(member.id)) is None:
+            if (container := await self._engine.container(member.id, self._name)) is None:
                 return
+            await self._hold(container)  # It may have ended just before it was connected.
             if not self._lacks(container):
-                if member.is_running and container.has_failed_start:
+                if self._members[member.id].is_held or (member.is_running and container.has_failed_start):
                     with suppress(HttpError):  # Its own fault must not undo the network.
                         await self._engine.start(member.id)
                 return
@@ -172,7 +186,6 @@ class NetworkSwap:
                 fixed = {f"IPv{span(address).version}Address": address for address in needed}
                 settings["IPAMConfig"] = settings.get("IPAMConfig", {}) | fixed
             try:
-                # For a container that waits for its restart, Docker takes the settings and then fails.
                 await self._engine.connect(self._name, member.id, settings)
                 refusal = None
             except HttpError as error:
