@@ -29,6 +29,12 @@ GATE = {
         "host_uplink/test_endpoint_settings.py::"
         "test_an_interface_has_the_name_that_was_asked_for_or_the_status_names_it",
     ),
+    # The tracker keeps a bridge's connections. The kernel reports links, and meters the samples of drops.
+    "adoption": (
+        "adoption",
+        "docker/test_host_faults.py::test_a_switch_without_its_agent_passes_over_a_backend_that_has_ended",
+        "host_uplink/test_suggest.py::test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules",
+    ),
     # The reference application beside Docker's bridge, and its move.
     "reference": (
         "reference",
