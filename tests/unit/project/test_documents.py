@@ -140,6 +140,12 @@ def test_the_new_user_s_pages_show_only_output_that_the_machines_compare() -> No
             assert len(re.findall("```(?:text|console)", text)) == len(compared), f"{page}: {heading}"
 
 
+def test_the_readme_shows_only_lines_of_the_tutorial_that_the_trials_compare():
+    tutorial = (ROOT / "docs/tutorial/shop.md").read_text().splitlines()
+    shown = _CODE.findall((ROOT / "README.md").read_text())[0].splitlines()
+    assert [line for line in shown if _PROMPT.sub("", line) not in tutorial] == []
+
+
 def _followed(functions: str) -> dict[str, list[str]]:
     """Return the patterns of headings that the trials pass to these functions, by page."""
     trials = "".join(path.read_text() for path in ROOT.glob("tests/machines/*_trials.sh"))
