@@ -186,3 +186,8 @@ def test_a_path_names_all_ports_of_a_service_of_compose(served, member):
     member.ok("PATCH", "ports/shop%2Fapi", {"enabled": False}, headers={"If-Match": tag})
     assert [member.ok("GET", f"ports/{each.name}")["enabled"] for each in specs] == [False, False]
     assert served.client("member")("GET", "ports/shop%2Fapi").status_code == 404
+
+
+def test_only_an_admin_accepts_the_losses_of_a_recovery(served, member):
+    assert member("POST", "/store/accepted-losses", {}).status_code == 403
+    assert served.client("admin")("POST", "/store/accepted-losses", {}).json() == []

@@ -12,7 +12,7 @@ from plait.api.resource import P, Resource, collection
 from plait.api.token_operations import token
 from plait.operations.cluster.host_uplink import host_uplink
 from plait.operations.cluster.hosts import host
-from plait.operations.cluster.membership import accept, controllers, encrypt, members
+from plait.operations.cluster.membership import accept, accept_losses, controllers, encrypt, members
 from plait.operations.cluster.reach import bgp, gossip
 from plait.operations.diagnose.audit import audit
 from plait.operations.diagnose.connectivity import connectivity_test
@@ -123,6 +123,7 @@ _CORE = (
     Resource("POST", "/connectivity-tests", connectivity_test),
     Resource("GET", "/store/audit", audit),
     Resource("POST", "/store/acceptances", accept),
+    Resource("POST", "/store/accepted-losses", accept_losses),
     Resource("POST", "/mesh/encryption", encrypt),
     Resource("GET", "/mesh/keys", host["keys"]),
     Resource("POST", "/mesh/keys", host["rotate-key"]),
