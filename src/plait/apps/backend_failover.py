@@ -40,14 +40,14 @@ def with_failover(
     backends: Sequence[Backend],
     paths: Mapping[int, bytes],
     *,
-    table: Table,
+    slots: Table,
     number: int,
     version: int,
 ) -> tuple[dict[int, bytes], list[Flow | Group]]:
     """Return `paths` with groups in front of this host's containers, and the flows and groups for that.
 
     `paths`: the instructions for a new connection, by the first slot of each backend that takes some.
-    `table`: that of the second choice. `number`: that of the service's port.
+    `slots`: the table of the second choice. `number`: that of the service's port.
     """
     guarded, entries = dict(paths), list[Flow | Group]()
     if len(paths) < 2 or number >> _NUMBER_BITS or any(max(backend.slots) >= _FINAL for backend in backends):
@@ -59,16 +59,16 @@ def with_failover(
         if (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None
     }
     local, others = sorted(ofports), sorted(paths.keys() - ofports.keys())[: len(ofports)]
-    final = {slot: LINK.set(_FINAL | slot) + resubmit(table) for slot in (*local, *others)}
+    final = {slot: LINK.set(_FINAL | slot) + resubmit(slots) for slot in (*local, *others)}
     for slot in final:
         chosen = match(eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(_FINAL | slot))
-        entries.append(flow(table, 100, chosen, paths[slot]))
+        entries.append(flow(slots, 100, chosen, paths[slot]))
     for index, own in enumerate(local):
         in_turn = (local[index:] + local[:index])[:_WATCHED]
         buckets = [bucket(final[slot], watch_port=ofports[slot]) for slot in in_turn]
         # Each bucket has to watch something, and this group is always live.
         buckets.append(bucket(final[others[index % len(others)] if others else own], watch_group=FORK.id))
-        id = _GROUPS[table, version] | number << _SLOT_BITS | own
+        id = _GROUPS[slots, version] | number << _SLOT_BITS | own
         entries.append(Group(id, GroupType.FAST_FAILOVER, b"".join(buckets)))
         guarded[own] = apply(group(id))
     return guarded, entries

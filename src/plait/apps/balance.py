@@ -241,7 +241,7 @@ def _chosen(
         lens,
         lens.backends(service.id),
         paths,
-        table=Table.OTHER_BACKEND,
+        slots=Table.OTHER_BACKEND,
         number=number,
         version=version_of(address),
     )

@@ -378,7 +378,7 @@ def _chosen(
         lens,
         backends,
         paths,
-        table=Table.ENTER_OTHER_SLOT,
+        slots=Table.ENTER_OTHER_SLOT,
         number=published.number,
         version=version_of(address),
     )

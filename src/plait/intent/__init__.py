@@ -49,6 +49,7 @@ _TYPES = {
     "intent.services.backend_spec": "BackendSpec",
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
+    "model.applications": "Application ApplicationService Mode",
     "model.checks": "Invalid",
     "model.containers": "Egress",
     "model.entities": (

@@ -78,10 +78,11 @@ def caused_by(plait, work, project=None):
 
 @pytest.fixture
 def device(world):
-    """A device, by a file: `device add` would wait for an agent."""
+    """A device and an application, by a file: `device add` would wait for an agent."""
     world.ok("host", "create", "h9")
     file = world.file.with_name("device.yaml")
     file.write_text(f"devices: {{ana: {{network: web, hosts: [h9], public-key: {'B' * 42}A=}}}}")
+    file.write_text(file.read_text() + "\napplications: {blog: {default-hosts: [h9]}}")
     assert world("apply", "-f", str(file)).code == 0
 
 

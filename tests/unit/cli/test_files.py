@@ -81,6 +81,7 @@ group set plain --egress deny
 service create shop --network web --subnet v4 --port 80:8080=http --affinity client --alias store
 service set shop --health http:/up --health-port 81 --interval 5 --timeout 2 --rise 2 --fall 3
 backend add shop a --weight 2
+service create nearest --network web --subnet v4 --port 80 --prefer-local
 service create near --network web --subnet v4 --port 80 --port 53/udp --local
 backend add near 192.0.2.7,2001:db8::7 192.0.2.8 192.0.2.8@second --serve 80:9000
 backend drain shop a
@@ -166,6 +167,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
+    of_engines |= {"is_retired", "is_unfinished"}  # Of a label's service, and of an engine's network.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 

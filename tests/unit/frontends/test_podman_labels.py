@@ -3,7 +3,6 @@
 The database of an older podman is read in tests/lab/frontends/test_runtimes.py.
 """
 
-import sqlite3
 from pathlib import Path
 
 import pytest
@@ -24,7 +23,7 @@ def test_a_container_s_labels_are_found_by_its_id(tmp_path: Path) -> None:
 
 def test_a_database_that_can_t_be_read_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "db.sql").write_bytes(b"something else" * 100)
-    with pytest.raises(sqlite3.Error):
+    with pytest.raises(OSError, match="not a database"):
         labels_of(tmp_path, "4f3a")
 
 

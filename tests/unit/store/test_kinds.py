@@ -1,10 +1,12 @@
 """The table of kinds covers the whole layout of the store."""
 
 import inspect
+import re
 
 import pytest
 
 from plait.cluster.etcd.roles import OF_HOSTS, OF_MANAGERS
+from plait.diagnose.bundle.redaction import Redactor
 from plait.model.entities import Entity, Port, Subnet
 from plait.model.policy import AddressEntry
 from plait.store import keys
@@ -53,9 +55,10 @@ def test_the_placeholders_of_an_object_are_its_attributes() -> None:
     assert [kind for kind in kinds_with(OBJECT) if set(kind.fields) - {*dir(kind.type)}] == []
 
 
-def test_the_kinds_of_one_folder_are_all_in_bundles_or_all_not() -> None:
-    bundled = {kind.folder for kind in kinds_with(BUNDLED)}
-    assert [kind for kind in all_kinds() if kind.folder in bundled and BUNDLED not in kind.traits] == []
+def test_a_bundle_has_exactly_the_kinds_that_are_declared_for_it() -> None:
+    kinds = {re.sub(r"{.*?}", "x", kind.pattern): kind for kind in all_kinds()}
+    kept, _ = Redactor(()).records(dict.fromkeys(kinds, b"{}"))
+    assert set(kept) == {key for key, kind in kinds.items() if BUNDLED in kind.traits}
 
 
 def test_a_kind_that_is_released_from_ports_has_a_word_for_its_uses() -> None:
