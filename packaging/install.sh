@@ -48,7 +48,7 @@ quoted() { printf "'%s'" "$(printf '%s' "$1" | sed "s/'/'\\\\''/g")"; }
 
 # Sets action, token, no_docker, is_dry, wants_help, and options: the quoted options for 'plait cluster'.
 read_arguments() {
-    action='' token='' options='' no_docker='' is_dry='' wants_help='' needs_action='' needs_init=''
+    action='' token='' options='' no_docker='' is_dry='' wants_help='' needs_action='' needs_init='' is_forced=''
     [ "${1:-} ${2:-}" != 'plait cluster' ] || shift 2
     while [ $# -gt 0 ]; do
         case $1 in
@@ -56,6 +56,7 @@ read_arguments() {
         --dry-run) is_dry=yes ;;
         --no-docker) no_docker=yes ;;
         --no-firewall | --quiet | -q | -[op]?* | -q[op]?*) needs_action=$1 options="$options $(quoted "$1")" ;;
+        --force) is_forced=yes options="$options --force" ;;
         --) ;;
         --*=*) add_option "${1%%=*}" "${1#*=}" ;;
         -*) add_option "$@" && shift ;;
@@ -81,6 +82,7 @@ add_option() { # $1: an option that takes a value, $2: the value. 'plait cluster
 }
 
 check_arguments() {
+    [ -z "$is_forced" ] || [ "$action" = join ] || refuse "--force is only for 'join': leave it out"
     case $action in
     '') [ -z "$needs_action" ] || refuse "$needs_action needs an action: write 'init' or 'join TOKEN'" ;;
     init) [ -z "$token" ] || refuse "'init' takes only options: to use a token, write 'join TOKEN'" ;;
