@@ -1,6 +1,6 @@
 """The problems of applications that the store shows. Each agent reports the containers of other hosts."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from plait.intent.cluster.applications import container_ports
 from plait.intent.cluster.host_states import HostState
@@ -17,13 +17,15 @@ from plait.model.entities import Port, Problem
 from plait.model.faults import Fault
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import Store
+from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
 
 
-async def application_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
+async def application_problems(
+    store: Store, items: Mapping[str, Item], hosts: Sequence[HostState]
+) -> list[Problem]:
     """Return the services that run nowhere, have no host, or are open in a closed application."""
-    applications = list(readable(Application, (await store.snapshot(keys.APPLICATIONS)).items))
+    applications = list(readable(Application, items))
     dead = {state.host.name for state in hosts if not state.alive and not state.host.is_unattended}
     problems: list[Problem] = []
     for project in {application.project for application in applications}:

@@ -237,13 +237,13 @@ async def overview(store: Store) -> Overview:
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
-            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED]),
+            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED, keys.APPLICATIONS]),
             admission_problems(shared),
             reported_problems(shared),
         ),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
-    floating, published, admitted = snapshots
+    floating, published, admitted, applications = snapshots
     held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known
@@ -251,7 +251,7 @@ async def overview(store: Store) -> Overview:
     ports = await bound_ports(store)
     of_objects = (
         *await group_problems(store, known),
-        *await application_problems(store, known),
+        *await application_problems(store, applications.items, known),
         *await service_problems(store, known, ports),
         *publication_problems(published.items, known, ports),
     )
