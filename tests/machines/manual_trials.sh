@@ -279,13 +279,13 @@ the_switch_is_upgraded_without_its_agent() {
     say "Open vSwitch's package is installed again on h2, whose agent is stopped"
     on h2 <<'END'
 one=$(docker exec two ping -c 1 one | sed -n '1s/.*(\(.*\)).*/\1/p')
-systemd-run --unit pinger -p StandardOutput=file:/root/pings \
+systemd-run --unit pinger -p StandardOutput=truncate:/root/pings \
     nsenter -n -t "$(docker inspect -f '{{.State.Pid}}' two)" ping -D -i 0.02 "$one"
 systemctl stop plait-agent
 before=$(pidof ovs-vswitchd)
 apt-get install --reinstall openvswitch-switch openvswitch-common
 [ "$(pidof ovs-vswitchd)" != "$before" ]
-docker exec two sh -c "for try in \$(seq 30); do ping -c 1 -W 1 $one && exit; done; false"
+docker exec two sh -c "for try in $(echo {1..30}); do ping -c 1 -W 1 $one && exit; done; false"
 [ "$(systemctl is-active plait-agent)" = inactive ]
 systemctl kill --signal INT pinger
 systemctl start plait-agent
