@@ -28,6 +28,8 @@ class Burst:
         self._records = records
         self._deadlines: dict[str, float] = {}
         """By the key of its port, when a start counts as stalled."""
+        self._unfinished: set[str] = set()
+        """The keys of the last burst's ports that Docker is still building, even if they have stalled."""
         self._is_shorter = asyncio.Event()
 
     def note(self, changed: Collection[str]) -> None:
@@ -37,13 +39,27 @@ class Burst:
             if key.startswith(keys.BOUND) and key in records.pending:
                 if key in records.items and records.items[key].value == records.stored_value(key):
                     continue  # Only the store has caught up.
-                now, before = asyncio.get_running_loop().time(), self._ends_at
-                self._deadlines = {other: at for other, at in self._deadlines.items() if at > now}
-                self._deadlines[key] = now + _timeout_s(records.find(Port, key))
+                before = self._ends_at
+                self._note_port(key, asyncio.get_running_loop().time())
                 if self._ends_at < before:
                     self._is_shorter.set()
             elif key.startswith(keys.SPARES) and records.stored_value(key) == spares.RECALLED:
                 self._is_shorter.set()
+
+    def _note_port(self, key: str, now: float) -> None:
+        """A stalled start that goes on shows that Docker was only slow, so the others get more time, too.
+
+        Before version 28, Docker joins the networks of all containers, and then starts these one by one.
+        """
+        is_late = key in self._unfinished and self._deadlines.get(key, now) <= now
+        if key not in self._unfinished and self._ends_at <= now:
+            self._unfinished.clear()  # A start that hangs must not delay later bursts.
+        self._deadlines = {other: at for other, at in self._deadlines.items() if at > now}
+        if is_late:
+            self._deadlines |= dict.fromkeys(self._unfinished & self._records.items.keys(), now + NEXT_CALL_S)
+        timeout_s = _timeout_s(self._records.find(Port, key))
+        self._deadlines[key] = now + timeout_s
+        (self._unfinished.add if timeout_s == NEXT_CALL_S else self._unfinished.discard)(key)
 
     async def over(self) -> None:
         """Return once no start is under way, or after `LONGEST_S`."""
