@@ -1,4 +1,4 @@
-"""What can't stay when a network is replaced. Pure.
+"""The settings that are lost when a network is replaced. Pure.
 
 An obstacle would open something, cut a container off, or keep it from starting. All else is a warning.
 """
@@ -87,7 +87,7 @@ def _of_process(server: Server, container: Inspection, network: NetworkDefinitio
         if not number.isdecimal() or not int(number):
             yield f"{subject} may get another random host port for {port}, as at a restart"
         if not address and len(defaults) > 1:
-            # Docker moves the ports to another network while this one is away.
+            # Docker moves the ports to another network while this one is replaced.
             problem = f"{subject} may publish {port} at {' and '.join(sorted(defaults))} in turn"
             yield Invalid(problem, "publish it at one address")
 

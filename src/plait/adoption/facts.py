@@ -1,4 +1,4 @@
-"""What is in force on this host and in the cluster."""
+"""The state that is in force on this host and in the cluster."""
 
 import secrets
 from collections.abc import Collection, Mapping, Sequence

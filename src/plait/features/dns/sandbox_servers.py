@@ -24,7 +24,7 @@ from plait.net.dns_redirect import Ports, Redirect
 from plait.net.reexec import inherited_socket
 
 MAX_CONNECTIONS = 1024
-"""Of one container. Further ones wait in the listener's backlog."""
+"""The limit for one container. Further connections wait in the listener's backlog."""
 _MESSAGE_BYTES = 8192
 _PAUSE_S = 0.1
 

@@ -15,7 +15,7 @@ from plait.store.kinds import BUNDLED, LOCAL, RecordKind
 RECENT_S = 24 * 3600.0
 """Long enough for an operator to see the failure of a nightly job."""
 MAX_DROPS, MAX_OF_SENDER = 64, 8
-"""Of one host. The second limit keeps a port scan from displacing the drops of other services."""
+"""The limits for one host. The second keeps a port scan from displacing the drops of other services."""
 
 
 class DropEnd(msgspec.Struct, frozen=True, omit_defaults=True):

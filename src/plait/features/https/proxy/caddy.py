@@ -70,7 +70,7 @@ class _Failure(msgspec.Struct):
 
 
 _Input = str | OwnCertificate
-"""What an admin adds to the configuration: the directives of a host name, or a certificate."""
+"""The additions of an admin to the configuration: the directives of a host name, or a certificate."""
 
 
 class Loader:
