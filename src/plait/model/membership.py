@@ -7,12 +7,14 @@ import msgspec
 
 from plait.model import checks
 from plait.model.entities import Entity
+from plait.model.grants import Grant
 
 
 class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     """A join token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
 
     `uses` None: any number. `for_managers`: it also admits managers, which get the CA's key.
+    `grants`: as in `Admission`.
     """
 
     kind: ClassVar[str] = "join token"
@@ -20,6 +22,7 @@ class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     expires_at: float
     uses: int | None = None
     for_managers: bool = False
+    grants: tuple[Grant, ...] | None = None
 
 
 class Admission(Entity, frozen=True, kw_only=True, gc=False):
@@ -29,7 +32,8 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: its version of
     Plait needs no right to other hosts' records, and never gets it back. `proven_key`: a hash of the key
     with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
-    `mesh_pin`: the address and the public key that are this host's in the mesh.
+    `mesh_pin`: the address and the public key that are this host's in the mesh. `grants`: it is confined to
+    these, and to the services that are placed on it; None: it is not confined.
     """
 
     kind: ClassVar[str] = "admission"
@@ -45,11 +49,16 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     is_limited: bool = False
     proven_key: str = ""
     mesh_pin: tuple[str, ...] = ()
+    grants: tuple[Grant, ...] | None = None
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
         checks.hex_digits(self.public_key, "public key")
         checks.address(self.address, "address")
+
+    @property
+    def is_confined(self) -> bool:
+        return self.grants is not None
 
 
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):

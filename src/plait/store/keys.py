@@ -405,6 +405,10 @@ admitted = KeyPattern[str]("admitted/{host}")
 """A host that has a certificate; without this record it loses its user in etcd, and its connections."""
 ADMITTED = admitted.prefix()
 
+confined = KeyPattern[str]("cluster/confined/{host}")
+"""The rights and addresses of a confined host; every agent in the mesh follows these."""
+CONFINED = confined.prefix()
+
 RESERVED_PORTS = ROOT + "reserved/host-uplink"
 """The ports of the hosts that members of projects may not publish."""
 

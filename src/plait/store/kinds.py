@@ -17,6 +17,7 @@ from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
+from plait.model.grants import Confinement
 from plait.model.mesh import MeshHost
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
@@ -233,6 +234,7 @@ _CORE = (
 
     # -- The cluster's own state
     RecordKind(keys.STORE + "{what}", LOCAL | BUNDLED),
+    RecordKind(keys.confined.pattern, LOCAL | BUNDLED, Confinement),
     RecordKind(keys.CLUSTER + "{what}", LOCAL),
     RecordKind(keys.ROOT + "reserved/{what}", BUNDLED, ReservedPorts),
     RecordKind(keys.admitted.pattern, LOCAL | BUNDLED),
