@@ -1,6 +1,5 @@
 """The reach planes of one host, opened as its options demand."""
 
-import subprocess
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +18,7 @@ from plait.model.messages import Message
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
+from plait.net import programs
 from plait.reach.api import ReachUnavailable
 from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
 from plait.reach.evpn.segments import Learned, Segments
@@ -188,9 +188,7 @@ def _routed_subnet(router: Router, interface: RouterInterface) -> RoutedSubnet:
 def host_is_shutting_down() -> bool:
     """Whether systemd is stopping the machine (systemctl(1), is-system-running); False without systemd."""
     try:
-        state = subprocess.run(
-            ["systemctl", "is-system-running"], capture_output=True, text=True, timeout=2, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        state = programs.run("systemctl", "is-system-running", timeout_s=2)
+    except OSError:
         return False
     return state.stdout.strip() == "stopping"

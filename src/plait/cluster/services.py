@@ -4,7 +4,6 @@ import os
 import pwd
 import re
 import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping
@@ -12,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from plait.cluster.files import write
+from plait.net import programs
 
 AGENT = "plait-agent.service"
 API = "plait-api.service"
@@ -22,6 +22,8 @@ ETCD = "plait-etcd.service"
 DEBIANS_ETCD = "etcd.service"
 _DROP_INS = Path("/etc/systemd/system")
 _STOP_ATTEMPTS = 5
+_TIMEOUT_S = 3600
+"""A last resort: apt and systemd have timeouts of their own, and explain them better."""
 _APT_LOCK_WAIT_S = 1200
 _APT_VARIABLES = {
     "DEBIAN_FRONTEND": "noninteractive",
@@ -74,7 +76,7 @@ def restart_running(*units: str) -> None:
 
 
 def is_active(unit: str) -> bool:
-    return subprocess.run(["systemctl", "is-active", "--quiet", unit], check=False).returncode == 0
+    return programs.run("systemctl", "is-active", "--quiet", unit).returncode == 0
 
 
 def override(unit: str, text: str | None) -> None:
@@ -110,7 +112,7 @@ def is_overridden_otherwise(unit: str, text: str) -> bool:
 
 def start_if_failed(unit: str) -> None:
     """Start a service that has failed. A service that the operator has stopped stays stopped."""
-    if subprocess.run(["systemctl", "is-failed", "--quiet", unit], check=False).returncode == 0:
+    if programs.run("systemctl", "is-failed", "--quiet", unit).returncode == 0:
         _systemctl("start", unit)
 
 
@@ -146,13 +148,13 @@ def install(packages: Mapping[str, str]) -> None:
         raise MachineError(f"{', '.join(packages[package] for package in names)} is missing: install it")
     done = _apt_get("install", "--yes", "--quiet", "--no-install-recommends", "--no-remove", *names)
     if done.returncode:
-        reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
+        reason = done.last_error or "no reason given"
         raise MachineError(
             f"{', '.join(names)} can't be installed ({reason}): install it, then repeat this command"
         )
 
 
-def _apt_get(*arguments: str) -> subprocess.CompletedProcess[str]:
+def _apt_get(*arguments: str) -> programs.Result:
     """Run apt-get as soon as no other program holds its locks; a new server first updates itself.
 
     apt's own DPkg::Lock::Timeout does not cover the lock of its downloads.
@@ -160,7 +162,7 @@ def _apt_get(*arguments: str) -> subprocess.CompletedProcess[str]:
     env = {name: value for name, value in os.environ.items() if name.endswith("_proxy")} | _APT_VARIABLES
     deadline, has_waited = time.monotonic() + _APT_LOCK_WAIT_S, False
     while True:
-        done = subprocess.run(["apt-get", *arguments], capture_output=True, text=True, check=False, env=env)
+        done = programs.run("apt-get", *arguments, env=env, timeout_s=_TIMEOUT_S)
         lock = re.search(r"^E: Could not get lock (.*)", done.stderr, re.MULTILINE)
         if lock is None or time.monotonic() > deadline:
             return done
@@ -176,7 +178,7 @@ def add_user(name: str) -> None:
         pwd.getpwnam(name)
         return
     command = ["useradd", "--system", "--home-dir=/nonexistent", "--shell=/usr/sbin/nologin", name]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = programs.run(*command)
     if done.returncode:
         reason = " ".join(done.stderr.split())
         raise MachineError(f"user {name} can't be created ({reason}): create it, then repeat this command")
@@ -187,15 +189,13 @@ def has_module(name: str) -> bool:
     if Path("/sys/module", name).exists():
         return True
     try:
-        return (
-            subprocess.run(["modprobe", "--dry-run", name], capture_output=True, check=False).returncode == 0
-        )
+        return programs.run("modprobe", "--dry-run", name).returncode == 0
     except FileNotFoundError:
         return False
 
 
 def _systemctl(*arguments: str) -> None:
-    done = subprocess.run(["systemctl", *arguments], capture_output=True, text=True, check=False)
+    done = programs.run("systemctl", *arguments, timeout_s=_TIMEOUT_S)
     if done.returncode:
         unit = arguments[-1]
         reason = (done.stderr.strip().splitlines() or [""])[0]
@@ -212,9 +212,9 @@ def _stop_by(*arguments: str) -> None:
 
 def _clear_failures(*units: str) -> None:
     # The command fails for a unit that is not loaded, and such a unit has no failure.
-    subprocess.run(["systemctl", "reset-failed", *units], capture_output=True, check=False)
+    programs.run("systemctl", "reset-failed", *units)
 
 
 def _is_known(unit: str) -> bool:
-    process = subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False)
+    process = programs.run("systemctl", "cat", unit)
     return process.returncode == 0

@@ -1,7 +1,6 @@
 """Compose's and Docker's own commands, and their answers. Calls raise Invalid with the program's reason."""
 
 import re
-import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,12 +11,15 @@ import msgspec
 
 from plait.model.checks import Invalid
 from plait.model.docker import AddressPool, NetworkDefinition
+from plait.net import programs
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""
 _LABEL = "com.docker.compose."
 
 T = TypeVar("T")
+_TIMEOUT_S = 24 * 3600
+"""Compose may build images, or wait for a migration."""
 
 
 class Mount(msgspec.Struct, frozen=True):
@@ -251,12 +253,12 @@ def _decoded(text: str, kind: type[T]) -> T:
 
 def _run(command: Sequence[str], folder: Path | None = None) -> str:
     try:
-        done = subprocess.run(
-            command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False
-        )
+        done = programs.run(*command, cwd=folder, timeout_s=_TIMEOUT_S)
+    except TimeoutError as error:
+        raise Invalid(f"{command[0]} has {error.strerror}", "check that Docker answers") from None
     except OSError as error:
         raise Invalid(f"{command[0]} can't be run ({error.strerror})", "install Docker") from None
     if done.returncode:
-        lines = done.stderr.strip().splitlines() or [f"{command[0]} has ended with status {done.returncode}"]
-        raise Invalid(lines[-1].strip().removeprefix("Error response from daemon: "))
+        reason = done.last_error or f"{command[0]} has ended with status {done.returncode}"
+        raise Invalid(reason.removeprefix("Error response from daemon: "))
     return done.stdout

@@ -5,7 +5,6 @@ Any of the three may be unavailable.
 
 import asyncio
 import json
-import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field, replace
@@ -25,6 +24,7 @@ from plait.model.codec import decode
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
+from plait.net import programs
 from plait.net.appctl import AppctlError, appctl
 from plait.net.ovsdb import ConnectionLost
 from plait.net.stream import Unreachable
@@ -227,12 +227,10 @@ def last_living(state_dir: Path) -> list[LiveHost]:
 async def output_of(*command: str) -> str:
     """Return the standard output of a tool of this host; "" if it is missing, or fails."""
     try:
-        done = await asyncio.to_thread(
-            subprocess.run, command, capture_output=True, check=True, timeout=PATIENCE_S
-        )
-    except (OSError, subprocess.SubprocessError):
+        done = await asyncio.to_thread(programs.run, *command, timeout_s=PATIENCE_S)
+    except OSError:
         return ""
-    return done.stdout.decode(errors="replace")
+    return "" if done.returncode else done.stdout
 
 
 async def ip(*arguments: str) -> list[dict[str, Any]]:

@@ -9,12 +9,12 @@ import contextlib
 import json
 import os
 import signal
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from plait.lab.processes import Process
+from plait.net import programs
 from plait.net.process_id import ProcessId
 
 JOURNAL = "journal"
@@ -124,9 +124,7 @@ class Journal:
         present = [name for name in self.namespaces() if Path("/run/netns", name).exists()]
         batch = "".join(f"netns del {name}\n" for name in present)
         if batch:
-            subprocess.run(
-                ["ip", "-force", "-batch", "-"], input=batch, text=True, capture_output=True, check=False
-            )
+            programs.run("ip", "-force", "-batch", "-", stdin=batch, timeout_s=600)
         for line in self._lines():
             if "cgroup" in line:
                 _remove_cgroups(line["cgroup"])

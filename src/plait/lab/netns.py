@@ -4,14 +4,13 @@ All is done with as few processes as possible: `ip -batch` for links and address
 has entered the namespace (setns(2) moves one thread, and sockets stay where they were opened).
 """
 
-import subprocess
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
 from plait.lab.errors import CommandError, LabError
 from plait.lab.processes import recorded
-from plait.net import namespaces
+from plait.net import namespaces, programs
 from plait.net.offloads import checksum_offload_off
 
 T = TypeVar("T")
@@ -34,9 +33,7 @@ def ip_batch(commands: Iterable[str], *, namespace: str | None = None, journal: 
     command = ["ip", *(["-n", namespace] if namespace else []), "-batch", "-"]
     if journal is not None:
         command = recorded(command, name="ip", journal=journal)
-    result = subprocess.run(
-        command, input="\n".join(lines) + "\n", text=True, capture_output=True, check=False
-    )
+    result = programs.run(*command, stdin="\n".join(lines) + "\n", timeout_s=600)
     if result.returncode:
         output = result.stderr.strip()
         number = output.rpartition("-:")[2]

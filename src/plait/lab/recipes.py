@@ -5,12 +5,12 @@ A recipe creates the server's data if there is none, and returns the command tha
 
 import json
 import shutil
-import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 from plait.lab.errors import LabError
+from plait.net import programs
 from plait.store.url import Address
 
 USER = "plait"
@@ -209,6 +209,6 @@ RECIPES: dict[str, Callable[[Member], list[str]]] = {
 
 
 def _run(*command: str, stdin: str = "") -> None:
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=120, cwd="/")
+    done = programs.run(*command, stdin=stdin, timeout_s=120, cwd="/")
     if done.returncode:
         raise LabError(f"{' '.join(command)}: {done.stderr.strip()}")

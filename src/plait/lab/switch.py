@@ -7,13 +7,13 @@ import os
 import shutil
 import signal
 import socket
-import subprocess
 from pathlib import Path
 
 from plait.lab.errors import CommandError, LabError
 from plait.lab.journal import Journal
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
+from plait.net import programs
 
 SCHEMA = Path(os.environ.get("OVS_PKGDATADIR", "/usr/share/openvswitch"), "vswitch.ovsschema")
 _QUIET = ("-vconsole:off", "-vsyslog:off")
@@ -155,15 +155,8 @@ def run(
     if not shutil.which(command[0]):
         raise LabError(f"{command[0]} not found: install it, or check PATH")
     try:
-        result = subprocess.run(
-            command,
-            env={**os.environ, **(env or {})},
-            text=True,
-            capture_output=True,
-            timeout=timeout_s,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
+        result = programs.run(*command, env={**os.environ, **(env or {})}, timeout_s=timeout_s)
+    except TimeoutError:
         raise LabError(f"{' '.join(command)[:200]}: no end after {timeout_s:g} s") from None
     if result.returncode:
         output = (result.stderr.strip() or result.stdout.strip())[-500:]

@@ -12,12 +12,13 @@ import ctypes
 import fcntl
 import os
 import socket
-import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
+
+from plait.net import programs
 
 T = TypeVar("T")
 
@@ -133,13 +134,9 @@ def batch(*lines: str, namespace: str | None = None) -> None:
 def output(*command: str, lines: str = "", may_fail: bool = False) -> str:
     """As `run`; return the command's standard output."""
     try:
-        done = subprocess.run(
-            command, input=lines, text=True, capture_output=True, check=False, timeout=_TIMEOUT_S
-        )
+        done = programs.run(*command, stdin=lines, timeout_s=_TIMEOUT_S)
     except OSError as error:
-        raise NamespaceUnusable(f"{' '.join(command)}: {error}") from None
-    except subprocess.TimeoutExpired:
-        raise NamespaceUnusable(f"{' '.join(command)}: timed out after {_TIMEOUT_S:g} seconds") from None
+        raise NamespaceUnusable(f"{' '.join(command)}: {error.strerror}") from None
     if done.returncode and not may_fail:
         raise NamespaceUnusable(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
     return done.stdout

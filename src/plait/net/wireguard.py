@@ -9,7 +9,6 @@ import os
 import shutil
 import socket
 import struct
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -18,7 +17,7 @@ from time import monotonic, sleep
 
 import msgspec
 
-from plait.net import lent_sockets, links, reexec
+from plait.net import lent_sockets, links, programs, reexec
 from plait.net.process_id import ProcessId
 from plait.net.sockets import in_use
 
@@ -250,24 +249,21 @@ def remove_if_outdated(device: str) -> bool:
     return True
 
 
-def _run(*command: str, text: str = "", may_fail: bool = False) -> subprocess.CompletedProcess[str]:
+def _run(*command: str, text: str = "", may_fail: bool = False) -> programs.Result:
     try:
         # A session of its own for wireguard-go, which returns when the device is there and goes on in the
         # background: it outlives this process, also after Ctrl-C. It would keep our pipes if it were to log.
-        done = subprocess.run(
-            command,
-            input=text,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=_TIMEOUT_S,
-            start_new_session=True,
+        done = programs.run(
+            *command,
+            stdin=text,
+            timeout_s=_TIMEOUT_S,
+            new_session=True,
             env={name: value for name, value in os.environ.items() if name != "LOG_LEVEL"},
         )
     except FileNotFoundError:
         package = {"wg": "wireguard-tools", "ip": "iproute2"}.get(command[0], command[0])
         raise WireguardUnusable(f"{command[0]} is missing: apt install {package}") from None
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except OSError as error:
         raise WireguardUnusable(f"{command[0]}: {error}") from None
     if done.returncode and not may_fail:
         reason = done.stderr.strip().splitlines() or [f"status {done.returncode}"]

@@ -9,7 +9,6 @@ Rule 3: podman holds its containers' ports itself, and fails if it can't: before
 import errno
 import json
 import socket
-import subprocess
 import sys
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
@@ -17,11 +16,10 @@ from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
 from plait.model.host_uplink import Listener
-from plait.net import reexec, sockets
+from plait.net import programs, reexec, sockets
 from plait.net.files import write_secret
 from plait.net.host_uplink import relay
 from plait.net.process_id import ProcessId
-from plait.own_modules import environment
 
 FREE_FOR_S = 60.0
 PID_FILE = "host-ports.pid"
@@ -46,7 +44,7 @@ class HeldPorts:
         self._control = control
         self._state_dir = state_dir
         self._own_ports = own_ports
-        self._child: subprocess.Popen[bytes] | None = None
+        self._child: programs.Child | None = None
         self._free_since: dict[str, float | None] = dict.fromkeys(self._read_contested())
 
     def hold(self, wanted: Sequence[HostPort], now: float) -> None:
@@ -157,12 +155,13 @@ class HeldPorts:
             control.bind(str(self._control))
             self._control.chmod(0o600)
             control.listen()
-            self._child = subprocess.Popen(
-                [sys.executable, "-m", relay.__name__, str(control.fileno()), json.dumps(inherited)],
-                pass_fds=[control.fileno(), *inherited],
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,
-                env=environment(),
+            self._child = programs.launch(
+                sys.executable,
+                "-m",
+                relay.__name__,
+                str(control.fileno()),
+                json.dumps(inherited),
+                descriptors=[control.fileno(), *inherited],
             )
         with suppress(OSError):  # Without the file, each round of the host uplink asks the process.
             ProcessId.of_child(self._child.pid).write(self._state_dir / PID_FILE)

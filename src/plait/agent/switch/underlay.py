@@ -8,7 +8,6 @@ answers, as long as it has a tunnel. The kernel datapath needs none of this.
 
 import asyncio
 import socket
-import subprocess
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -20,7 +19,7 @@ from plait.agent.part import Part, UnderlayPart
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
-from plait.net import source_address
+from plait.net import programs, source_address
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
@@ -168,23 +167,16 @@ class UnderlayNeighbours(UnderlayPart):
             if neighbour.is_learned
         ]
         if lines:
-            await _run_ip("-force", "-batch", "-", stdin="\n".join(lines).encode())
+            await _run_ip("-force", "-batch", "-", stdin="\n".join(lines))
 
 
-async def _run_ip(*arguments: str, stdin: bytes = b"") -> bytes:
+async def _run_ip(*arguments: str, stdin: str = "") -> str:
     """Return the output of ip(8); nothing if it fails, because warming up the neighbours is optional."""
-
-    def run() -> bytes:
-        return subprocess.run(
-            ["ip", *arguments], input=stdin, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=False
-        ).stdout
-
     try:
-        # Not by asyncio: one that is cancelled while it starts a process with pipes may wait for ever.
-        return await to_its_end(run)
+        return (await to_its_end(lambda: programs.run("ip", *arguments, stdin=stdin))).stdout
     except OSError as error:
         log.warning("underlay neighbours can't be probed", reason=str(error), way_out="install iproute2")
-        return b""
+        return ""
 
 
 def underlay_address(configured: str | None, store: str) -> str:

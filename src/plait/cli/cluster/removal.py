@@ -1,7 +1,6 @@
 """The removal of the devices, keys and rules that the agent has created. The agent must be stopped."""
 
 import asyncio
-import subprocess
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -23,7 +22,7 @@ from plait.net import links, namespaces
 from plait.net.appctl import AppctlError
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
-from plait.net.namespaces import NamespaceUnusable, run
+from plait.net.namespaces import NamespaceUnusable, output, run
 from plait.net.vswitch import saved_flows
 from plait.net.vswitch.index import OWNED
 
@@ -67,7 +66,7 @@ def forget_cluster(config: Config) -> None:
 
     With endpoints, it waits there for `plait store accept`, because a backup may bring their networks back.
     """
-    with suppress(NamespaceUnusable, OSError, subprocess.CalledProcessError):  # If in doubt, it waits.
+    with suppress(NamespaceUnusable, OSError):  # If in doubt, it waits.
         if not _find(config, "Interface", 'external_ids:iface-id!=""'):
             Copies(config.state_dir).set_aside()
             for name in ("replica", "outage", "view"):
@@ -84,21 +83,21 @@ def clear_switch(config: Config) -> None:
                 run(*_vsctl(config), "--if-exists", command, name)
         for device in (*ends, *(interface_of(qualified(each)) for each in config.host_networks)):
             links.remove(device)
-    except (NamespaceUnusable, OSError, subprocess.CalledProcessError) as error:
+    except (NamespaceUnusable, OSError) as error:
         raise click.ClickException(
             f"Open vSwitch keeps Plait's bridge ({error}): run 'ovs-vsctl del-br {config.bridge}'"
         ) from None
 
 
 def _owned(config: Config, table: str) -> list[str]:
-    """Return the names of Plait's rows in a table of the switch. Raises CalledProcessError, OSError."""
+    """Return the names of Plait's rows in a table of the switch. Raises NamespaceUnusable."""
     key, value = OWNED
     return _find(config, table, f"external_ids:{key}={value}")
 
 
 def _find(config: Config, table: str, condition: str) -> list[str]:
     find = (*_vsctl(config), "--bare", "--columns=name", "find", table, condition)
-    return subprocess.run(find, capture_output=True, text=True, check=True).stdout.split()
+    return output(*find).split()
 
 
 def _vsctl(config: Config) -> tuple[str, ...]:

@@ -25,6 +25,7 @@ from plait.cli.session import BUNDLE_SCHEME, Session, socket_option
 from plait.diagnose.bundle import archive
 from plait.diagnose.bundle.redaction import Redactor
 from plait.input_file import read_text
+from plait.net import programs
 from plait.store import keys
 from plait.store.api import Snapshot, StoreError
 from plait.store.open import split_url
@@ -160,33 +161,17 @@ class _BundleParts:
         chosen = {"PLAIT_STORE": self._session.store_option, "PLAIT_SOCKET": self._session.socket_option}
         env = os.environ | {variable: value for variable, value in chosen.items() if value}
         try:
-            output, errors = await _output_of(command, env)
+            done = await asyncio.to_thread(programs.run, *command, env=env, timeout_s=PATIENCE_S)
         except OSError as error:
-            self._missing[name] = f"{command[0]}: {error.strerror or f'no answer in {PATIENCE_S:g} s'}"
+            self._missing[name] = f"{command[0]}: {error.strerror}"
             return
+        output, errors = done.stdout, done.stderr
         if not output:
             self._missing[name] = " ".join(errors.removeprefix("plait: ").split()) or "no output"
         elif name.endswith(".json"):
             self._documents[name] = json.loads(output)
         else:
             self._texts[name] = output
-
-
-async def _output_of(command: Sequence[str], env: dict[str, str]) -> tuple[str, str]:
-    """Return a program's output and its errors, whatever its exit code. Raises OSError, also TimeoutError."""
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        *command, env=env, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe
-    )
-    try:
-        async with asyncio.timeout(PATIENCE_S):
-            output, errors = await process.communicate()
-    except BaseException:
-        with suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
-        raise
-    return output.decode(errors="replace"), errors.decode(errors="replace")
 
 
 def _secrets_of_host(session: Session) -> Iterator[str]:

@@ -8,7 +8,6 @@ import asyncio
 import os
 import re
 import shutil
-import subprocess
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -21,6 +20,7 @@ from plait.cluster.machine.addresses import Addresses
 from plait.cluster.membership import ANY_ADDRESS, OWN_DATA, USUAL_PORT, EtcdSettings
 from plait.cluster.services import MachineError
 from plait.model.mesh import endpoint_text
+from plait.net import programs
 from plait.store.api import StoreError
 from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
@@ -128,7 +128,7 @@ def program() -> str:
 
 
 def installed_version() -> str:
-    output = subprocess.run([program(), "--version"], capture_output=True, text=True, check=False).stdout
+    output = programs.run(program(), "--version").stdout
     return version[0] if (version := re.search(r"\d+\.\d+\.\d+", output)) else ""
 
 

@@ -10,7 +10,6 @@ connections are listed again afterwards, and `plait status` shows those that rem
 """
 
 import asyncio
-import subprocess
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -24,6 +23,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import ProblemReport
 from plait.model.membership import Admission
+from plait.net import programs
 from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Item, Put, Store, StoreError
@@ -86,10 +86,10 @@ class RemovedHosts:
         rows = (line.split() for line in (await self._ss(address)).stdout.splitlines())
         return {_Connection(*row[3:5]) for row in rows if row[:1] == ["ESTAB"]}
 
-    async def _ss(self, address: str, *options: str) -> subprocess.CompletedProcess[str]:
+    async def _ss(self, address: str, *options: str) -> programs.Result:
         ends = "src", f":{self._etcd_port}", "dst", f"[{address}]" if ":" in address else address
         command = ["ss", *options, "--tcp", "--numeric", "--no-header", *ends]
-        return await to_its_end(lambda: subprocess.run(command, capture_output=True, text=True, check=False))
+        return await to_its_end(lambda: programs.run(*command))
 
 
 class Users:

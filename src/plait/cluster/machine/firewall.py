@@ -9,7 +9,6 @@ Rule 4: the undo command is recorded before the change, so an interrupted run le
 import re
 import shlex
 import shutil
-import subprocess
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
@@ -18,6 +17,7 @@ import msgspec
 from plait.cluster.files import write
 from plait.cluster.steps import Say
 from plait.model import formats
+from plait.net import programs
 from plait.net.firewall import listing
 from plait.net.firewall.openings import Change, Command, Needs, Opening, blocks, by_ufw, commands
 
@@ -125,12 +125,7 @@ def _has_rule(added: str, opening: Opening) -> bool:
 
 def _output(*command: str) -> str:
     """Return a command's output. Raises OSError with the last line of its error output."""
-    try:
-        done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S
-        )
-    except subprocess.TimeoutExpired:
-        raise OSError(f"no answer within {_TIMEOUT_S} s") from None
+    done = programs.run(*command, timeout_s=_TIMEOUT_S)
     if done.returncode:
-        raise OSError((done.stderr.strip().splitlines() or [f"status {done.returncode}"])[-1])
+        raise OSError(done.last_error or f"status {done.returncode}")
     return done.stdout

@@ -7,7 +7,6 @@ none lives                            --> start one
 
 import asyncio
 import signal
-import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,10 +16,9 @@ from typing import TYPE_CHECKING
 import structlog
 
 from plait.features.dns.paths import pid_file_of
-from plait.net import reexec
+from plait.net import programs, reexec
 from plait.net.process_id import ProcessId
 from plait.net.threads import to_its_end
-from plait.own_modules import environment
 
 if TYPE_CHECKING:
     from plait.agent.options.config import Config
@@ -55,7 +53,7 @@ class ResolverLauncher:
         self._patience_s = patience_s
         self._starts_within_s = starts_within_s
         self._ends_within_s = ends_within_s
-        self._child: subprocess.Popen[bytes] | None = None
+        self._child: programs.Child | None = None
         self._started_at = 0.0
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -76,16 +74,11 @@ class ResolverLauncher:
             self._child.poll()
 
     def _start(self) -> None:
-        # It outlives the agent, also after Ctrl-C; asyncio's subprocess would end with the agent.
-        self._child = subprocess.Popen(
-            self._command, stdin=subprocess.DEVNULL, start_new_session=True, env=environment()
-        )
+        self._child = programs.launch(*self._command)
         self._started_at = monotonic()
         log.info("resolver started", pid=self._child.pid)
 
-    async def _started(
-        self, child: subprocess.Popen[bytes]
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _started(self, child: programs.Child) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         until = monotonic() + self._patience_s
         while child.poll() is None:
             with suppress(FileNotFoundError, ConnectionRefusedError):

@@ -9,7 +9,6 @@ A relay calls the other end of the pair, so they meet there.
 
 import asyncio
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Set
 from contextlib import closing, suppress
@@ -28,11 +27,10 @@ from plait.features.encryption.questions import MEET, RELAY, WHERE
 from plait.model.checks import Invalid
 from plait.model.entities import Contact
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint, endpoint_text
-from plait.net import reexec
+from plait.net import programs, reexec
 from plait.net.process_id import ProcessId
 from plait.net.source_address import source_towards
 from plait.net.wireguard import DeviceState, Peer
-from plait.own_modules import environment
 from plait.retry import Retry
 from plait.tasks import until_one_ends
 
@@ -305,12 +303,13 @@ class Relays:
 
     def _start(self, entrance: socket.socket, pair: list[str]) -> int:
         number, port = entrance.fileno(), int(entrance.getsockname()[1])
-        child = subprocess.Popen(
-            [sys.executable, "-m", "plait.features.encryption.kernel.mesh_relay", str(number), *pair],
-            pass_fds=[number],
-            stdin=subprocess.DEVNULL,
-            start_new_session=True,
-            env=environment(),
+        child = programs.launch(
+            sys.executable,
+            "-m",
+            "plait.features.encryption.kernel.mesh_relay",
+            str(number),
+            *pair,
+            descriptors=[number],
         )
         ProcessId.of_child(child.pid).write(self._folder / f"relay-{port}", *pair)
         log.info("two hosts speak by a relay on this one", port=port)

@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -11,6 +10,7 @@ from tempfile import TemporaryDirectory
 from plait.features.https.proxy.caddy import printable
 from plait.features.https.settings import CustomSite
 from plait.model.checks import Invalid
+from plait.net import programs
 
 _TIMEOUT_S = 60
 
@@ -52,16 +52,6 @@ def installed_version() -> tuple[int, int] | None:
     return None
 
 
-def _caddy(*arguments: str, folder: str) -> subprocess.CompletedProcess[str]:
+def _caddy(*arguments: str, folder: str) -> programs.Result:
     environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": folder}
-    try:
-        return subprocess.run(
-            ["caddy", *arguments],
-            cwd=folder,
-            env=environment,
-            capture_output=True,
-            text=True,
-            timeout=_TIMEOUT_S,
-        )
-    except subprocess.TimeoutExpired as error:
-        raise TimeoutError(str(error)) from None
+    return programs.run("caddy", *arguments, cwd=folder, env=environment, timeout_s=_TIMEOUT_S)

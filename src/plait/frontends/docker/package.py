@@ -9,11 +9,11 @@ The plugin runs no second agent, because that would need the host's network, dev
 import json
 import re
 import shutil
-import subprocess
 from pathlib import Path
 
 from plait.frontends.docker.protocol import OF_ADDRESSES, OF_NETWORKS
 from plait.model.checks import Invalid
+from plait.net import programs
 
 _LIBRARY = re.compile(r"(/\S+) \(0x")
 _LEAD = """
@@ -48,7 +48,7 @@ def busybox() -> dict[str, Path]:
     program = shutil.which("busybox")
     if program is None:
         raise Invalid("busybox not found", "apt-get install busybox")
-    needed = subprocess.run(["ldd", program], text=True, capture_output=True, check=False).stdout
+    needed = programs.run("ldd", program).stdout
     libraries = {library.lstrip("/"): Path(library).resolve() for library in _LIBRARY.findall(needed)}
     return {"bin/busybox": Path(program), **libraries}
 

@@ -5,13 +5,13 @@ Rule 2: a claim that fails shows each of its checks, and all that the scene's co
 """
 
 import os
-import subprocess
 import sys
 import textwrap
 from collections.abc import Iterable
 
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.net import programs
 
 WIDTH = 80
 Check = tuple[str, bool]
@@ -39,16 +39,15 @@ class Stage:
 
     def prepare(self, *arguments: str, status: int = 0) -> str:
         """Run a command without printing it, unless it fails."""
-        done = subprocess.run(
-            [plait_command(), *arguments],
+        done = programs.run(
+            plait_command(),
+            *arguments,
             env={
                 **os.environ,
                 "PLAIT_STORE": self.lab.settings.store_url,
                 "PLAIT_SOCKET": str(self.lab.host("h1").agent_socket),
             },
-            capture_output=True,
-            text=True,
-            check=False,
+            timeout_s=600,
         )
         self._printed += [f"$ plait {' '.join(arguments)}", *(done.stdout + done.stderr).splitlines()]
         if done.returncode != status:
