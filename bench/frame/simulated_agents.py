@@ -73,7 +73,7 @@ class SimulatedAgent:
         self.engine = engine = Engine(host)
         self.is_timed = False
         self.presence = Presence(
-            store, host, address=address, ttl_s=PATIENCE_S, stopped_ttl_s=0, components=engine.components
+            store, host, address=address, ttl_s=PATIENCE_S, stopped_ttl_s=0, faults=engine.faults
         )
         self.presence._lease.interval_s = ClusterOptions.lease_ttl_s / 4
         self.echoes = AnsweredEchoes(engine.view, SwitchLink())

@@ -122,7 +122,7 @@ class Host:
         return [each for each in self.docker.containers.values() if each.state == "running"]
 
     def status(self):
-        return self.agent.engine.components.states.get("containers", "ok")
+        return self.agent.engine.faults.state("containers", "ok")
 
     async def published(self):
         """Return the MAC that each published port leads to."""

@@ -56,7 +56,7 @@ class Host(ConnectionPart):
         self.control = Path(switch.rundir, "control")
         self.control.symlink_to(f"{switch.rundir}/{BRIDGE}.mgmt")
         self.engine = Engine("h1")
-        self.states = self.engine.components.states
+        self.state = self.engine.faults.state
         self.confirmations = 0
         self.stuck_reasons: list[str] = []
         self.link = SwitchLink()
@@ -113,7 +113,7 @@ class Host(ConnectionPart):
         parts = (self.engine, self.plugging, self.programming)
         tasks = [asyncio.create_task(part.run()) for part in parts]
         try:
-            await until(lambda: self.states.get("switch database") == self.states.get("switch flows") == "ok")
+            await until(lambda: self.state("switch database") == self.state("switch flows") == "ok")
             await until(lambda: self.engine.view.get(Tunnels, "") is not None)
             await until(self.is_right)
             yield
@@ -166,9 +166,9 @@ async def test_flows_that_somebody_changes_while_the_switch_answers_a_dump_are_p
 
 
 async def test_a_host_is_not_well_before_its_switch_has_the_flows(host: Host) -> None:
-    assert host.states["switch flows"] == "starting"
+    assert host.state("switch flows") == "starting"
     async with host.running():
-        assert host.states["switch flows"] == "ok"
+        assert host.state("switch flows") == "ok"
 
 
 @pytest.mark.slow
@@ -229,12 +229,12 @@ async def test_a_switch_that_is_too_old_is_named_and_its_flows_stay(host: Host) 
     async with old.standing():
         running = asyncio.create_task(host.programming.run())
         await until(lambda: stuck)
-        assert stuck == [host.states["switch flows"]]
+        assert stuck == [host.state("switch flows")]
         assert "Open vSwitch 2.17.9 is too old" in stuck[0]
         assert host.flows() == flows
         old.is_old = False
         old.hang_up()
-        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
+        await until(lambda: host.state("switch flows") == "ok" and host.is_right())
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
@@ -259,14 +259,14 @@ async def test_a_flow_that_can_not_be_is_named_and_the_others_are_there(
         bad = Network(id="bad", name="bad", vni=5001, transport=Transport.GRE)
         host.engine.change([Change(Network, "bad", bad), Change(Tunnels, "", no_port)])
         host.engine.change([Change(Port, "p", port("p")), Change(Attachment, "p", Attachment("p", 5))])
-        await until(lambda: reason in host.states["switch flows"] and host.engine.switch.pending == 0)
+        await until(lambda: reason in host.state("switch flows") and host.engine.switch.pending == 0)
         assert len(host.flows()) > before
         of_port = host.engine.compiler.made_by(Key("station", "p"))
         assert of_port
         assert host.engine.switch.in_step(of_port)
         usable = Tunnels(((Transport.VXLAN, 65001),))
         host.engine.change([Change(Network, "bad", None), Change(Tunnels, "", usable)])
-        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
+        await until(lambda: host.state("switch flows") == "ok" and host.is_right())
 
 
 FOREIGN = (
@@ -455,7 +455,7 @@ async def test_meters_that_somebody_changes_or_deletes_are_put_back_with_the_flo
         await until(lambda: meters() == wanted)
         host.switch.ofctl("del-meters", BRIDGE)
         await until(lambda: meters() == wanted and host.flows() == wanted_flows)
-        await until(lambda: host.states["switch flows"] == "ok" and host.is_right())
+        await until(lambda: host.state("switch flows") == "ok" and host.is_right())
         assert host.programming.repaired
         # This empties the bridge, and the switch reports the flows alone.
         host.switch.vsctl("set-fail-mode", BRIDGE, "standalone")
@@ -498,7 +498,7 @@ async def test_a_problem_that_was_solved_while_the_database_was_away_is_forgotte
         host.engine.change([Change(Port, "p", wanted)])
         await until(lambda: host.plugging.problem(wanted) is not None)
         host.switch.kill()
-        await until(lambda: host.states["switch database"] != "ok")
+        await until(lambda: host.state("switch database") != "ok")
         host.switch.add_veths("veth1")
         host.switch.start()
         await until(lambda: host.attachment("p") is not None)

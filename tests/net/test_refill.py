@@ -90,7 +90,7 @@ async def test_flows_that_packets_miss_are_sent_before_the_other_postponed_ones(
     programming = flows.FlowProgramming(engine, parts, link, access, portion=PORTION)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(part.run()) for part in (engine, programming)]
-        await until(lambda: engine.components.states.get(flows.COMPONENT) == "ok")
+        await until(lambda: engine.faults.state(flows.COMPONENT) == "ok")
         for task in tasks:
             task.cancel()
 

@@ -134,7 +134,7 @@ class Readiness(ConnectionPart):
         self._status = ""
         """Counts of what the switch has; empty until it has all."""
         self._starting: set[str] = set()
-        engine.components.on_change(self._on_component)
+        engine.faults.on_component(self._on_component)
 
     async def run(self) -> None:
         await self._notifier.run()
@@ -150,7 +150,7 @@ class Readiness(ConnectionPart):
         self._notifier.ready(reason)
 
     def _on_component(self, name: str) -> None:
-        if self._engine.components.states[name] == STARTING:
+        if self._engine.faults.state(name) == STARTING:
             self._starting.add(name)
         elif name in self._starting:
             self._starting.remove(name)

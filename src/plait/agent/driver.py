@@ -132,7 +132,7 @@ class Driver:
         self.engine.gate.on_ready(self.engine.open_gate)
         self.engine.gate.on_open = self._on_view_complete
         self.engine.on_dirty(self._on_dirty, "host")
-        self.engine.components.set("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
+        self.engine.faults.set_state("view", "waiting for " + ", ".join(sorted(self.engine.gate.awaited)))
 
     def _wire_view(self, store: Store, last_view: StateCache, *, boot: str, tenure: HostClaim | None) -> None:
         """The view, the store that it comes from, and the host's presence there."""
@@ -145,11 +145,10 @@ class Driver:
             address=self.vtep.address,
             ttl_s=config.lease_ttl_s,
             stopped_ttl_s=config.stopped_ttl_s,
-            components=self.engine.components,
+            faults=self.engine.faults,
             on_name=self._on_host_name_claim,
             tenure=tenure,
         )
-        self.engine.faults.on_change = self.presence.report
         self.engine.gate.wait_for(NAME)
         self._record_of_host = HostRecord(self.engine, self._publish_host)
         self._has_last_view = view.recall()
@@ -298,7 +297,7 @@ class Driver:
             part.stuck(reason)
 
     def _on_view_complete(self) -> None:
-        self.engine.components.set("view", "ok")
+        self.engine.faults.set_state("view", "ok")
         log.info("view complete", ports=self.engine.view.count(Port), flows=len(self.engine.compiler.flows))
 
     def _report_incompatible_hosts(self, names: Set[str]) -> None:
@@ -311,7 +310,7 @@ class Driver:
             "set the same value on all hosts"
             + ("" if self.config.encryption is Encryption.OFF else ", and the same mesh_network"),
         )
-        self.engine.components.set("encryption", problem if names else "ok")
+        self.engine.faults.set_state("encryption", problem if names else "ok")
 
     def _on_host_name_claim(self, is_ours: bool) -> None:
         """Without its name, the driver changes nothing at the start, and later writes no records."""
@@ -326,7 +325,7 @@ class Driver:
     def _on_store_state(self, reason: str) -> None:
         # An unknown store stays refused, even if a part of the driver still succeeds in reading from it.
         reason = self.store.refusal or reason
-        self.engine.components.set("store", reason or "ok")
+        self.engine.faults.set_state("store", reason or "ok")
         was_away, self._is_store_away = self._is_store_away, bool(reason)
         if not reason:
             if was_away:
@@ -334,7 +333,7 @@ class Driver:
             return
         if not self.engine.gate.is_open and self._has_last_view:
             log.warning("store can't be reached, going on with the last view", reason=reason)
-            if NAME not in self.engine.components.states:
+            if not self.engine.faults.state(NAME):
                 # The name was this host's at the last run, and gossip carries endpoints without the store.
                 self.reporting.allow_announcements()
             self.engine.gate.mark_complete(*self.engine.gate.awaited - {PORTS, TUNNELS})
@@ -346,7 +345,7 @@ class Driver:
         self.presence.check_again()
 
     def _on_reach_state(self, plane: Plane, state: str) -> None:
-        self.engine.components.set(f"reach by {plane}", state)
+        self.engine.faults.set_state(f"reach by {plane}", state)
         if state == "ok":
             self.reporting.assert_again()
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from time import monotonic
 from typing import Generic, TypeVar
 
-from plait.agent.faults import Components, Faults, OnFailure, raise_again
+from plait.agent.faults import Faults, OnFailure, raise_again
 from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
@@ -126,7 +126,6 @@ class Engine:
         self.compiler = Compiler(self.view)
         self.switch = SwitchState(self.compiler.flows, self.compiler.groups, self.compiler.meters)
         self.gate = Gate()
-        self.components = Components()
         self.faults = Faults(host)
         self.work = asyncio.Event()
         self.switch_rests = asyncio.Event()

@@ -1,11 +1,15 @@
-"""A host's health, which `plait status` shows: the states of its components, and all other faults."""
+"""A host's health, which `plait status` shows: one registry of its present faults.
 
-from collections.abc import Callable, Iterable, Sequence
+A fault belongs to a component, without which the host is not ready, or to any other source. The strings in
+the host's record are derived from the faults.
+"""
+
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from plait.model import fault_kinds
-from plait.model.entities import Problem
+from plait.model import components, fault_kinds
+from plait.model.entities import Health, Problem
 from plait.model.faults import Fault
 from plait.model.messages import Message, remedy_of
 from plait.reach.refusals import Refusals
@@ -16,41 +20,6 @@ MAX_REPORTED = 20
 MAX_TEXT = 600
 """Limits of the host's record of health, which every `plait status` reads."""
 
-
-class Components:
-    """`states` has "ok" or the problem for each component that has reported.
-
-    `remedies` has those of the states that were given as a `Message`. The others have their kind's.
-    """
-
-    def __init__(self) -> None:
-        self.states: dict[str, str] = {}
-        self.remedies: dict[str, str] = {}
-        self._details: dict[str, list[Fault]] = {}
-        self._watchers: list[Callable[[str], None]] = []
-
-    def on_change(self, watcher: Callable[[str], None]) -> None:
-        """Call `watcher` with the name of each component whose state changes."""
-        self._watchers.append(watcher)
-
-    def set(self, name: str, state: str) -> None:
-        if self.states.get(name) != state:
-            self.states[name] = str(state)
-            self.remedies.pop(name, None)
-            if remedy := remedy_of(state):
-                self.remedies[name] = remedy
-            for watcher in self._watchers:
-                watcher(name)
-
-    def set_problems(self, name: str, problems: Sequence[Fault | str]) -> None:
-        """Set the state of a component that has any number of problems."""
-        self._details[name] = [problem for problem in problems if isinstance(problem, Fault)]
-        self.set(name, Message.joined(problems) or "ok")
-
-    def details(self, host: str) -> tuple[Problem, ...]:
-        return tuple(fault.of("host", host) for faults in self._details.values() for fault in faults)
-
-
 OnFailure = Callable[[object, Exception], None]
 """Gets a part or a callback, and its exception. It raises that again if the caller must not go on."""
 
@@ -60,13 +29,61 @@ def raise_again(source: object, error: Exception) -> None:
 
 
 class Faults:
-    """Problems by their source, until they are cleared. `on_change` gets those to report, errors first."""
+    """Faults until they are cleared. `on_change` gets those to report beside the components, errors first."""
 
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
         self.reported: tuple[Problem, ...] = ()
         self._host = host
         self._by_source: dict[str, tuple[Problem, ...]] = {}
+        self._by_component: dict[str, tuple[Fault, ...]] = {}
+        self._watchers: list[Callable[[str], None]] = []
+
+    def health(self, *, without: str = "") -> Health:
+        """Return the host's record, `without` the state of one component."""
+        states = {name: self.state(name) for name in sorted(self._by_component) if name != without}
+        return Health(
+            host=self._host,
+            components=tuple((name, str(state)) for name, state in states.items()),
+            remedies=tuple((name, state.remedy) for name, state in states.items() if state.remedy),
+            problems=self.reported,
+            details=tuple(
+                fault.of("host", self._host)
+                for name, faults in self._by_component.items()
+                for fault in faults
+                if fault.kind != components.kind_of(name)
+            ),
+        )
+
+    # -- components
+
+    def state(self, component: str, default: str = "") -> Message:
+        """Return "ok", or a component's faults in one line; `default` until it has reported."""
+        if (faults := self._by_component.get(component)) is None:
+            return Message(default)
+        return Message.joined(faults) if faults else Message("ok")
+
+    def on_component(self, watcher: Callable[[str], None]) -> None:
+        """Call `watcher` with the name of each component whose faults change."""
+        self._watchers.append(watcher)
+
+    def set_component(self, name: str, problems: Iterable[Fault | str]) -> None:
+        """Replace the faults of a component. A message becomes a fault of the component's own kind."""
+        kind = components.kind_of(name)
+        faults = tuple(
+            problem if isinstance(problem, Fault) else Fault(kind, str(problem), remedy_of(problem))
+            for problem in problems
+        )
+        if faults != self._by_component.get(name):
+            self._by_component[name] = faults
+            for watcher in self._watchers:
+                watcher(name)
+
+    def set_state(self, component: str, state: str) -> None:
+        """As `set_component`, for "ok" or a single message."""
+        self.set_component(component, () if state == "ok" else (state,))
+
+    # -- other sources
 
     def problem(self, fault: Fault, *, peer: str = "") -> Problem:
         """Return a problem of this host, or of its path to `peer`."""

@@ -175,6 +175,6 @@ class RecalledView(Part):
     def _save_changes(self, changes: Iterable[Change]) -> None:
         if self._is_recalled:
             self._last_view.save([*to_disk(changes), *known_to_disk(self.store.known)])
-            self.engine.components.set("disk", self._last_view.problem or "ok")
+            self.engine.faults.set_state("disk", self._last_view.problem or "ok")
             if self._last_view.problem:
                 self._is_unsaved.set()

@@ -57,7 +57,7 @@ def _name_store_in_gossip(driver: Driver, gossip: "GossipReach") -> None:
 
     def update(component: str) -> None:
         if component == "store" and (known := driver.store.known) is not None:
-            state = engine.components.states.get("store", STARTING)
+            state = engine.faults.state("store", STARTING)
             gossip.follow_store(known.id, is_reached=None if state == STARTING else state == "ok")
 
     def report(hosts: frozenset[str]) -> None:
@@ -65,7 +65,7 @@ def _name_store_in_gossip(driver: Driver, gossip: "GossipReach") -> None:
         engine.faults.set("foreign hosts", *faults)
 
     gossip.on_foreign = report
-    engine.components.on_change(update)
+    engine.faults.on_component(update)
     update("store")
 
 
@@ -122,7 +122,7 @@ class EarlyRenewals(Part):
     """Starts the renewal while the store fails or is split, which fixes certificates and chooses managers."""
 
     def __init__(self, driver: Driver) -> None:
-        self._components = driver.engine.components
+        self._faults = driver.engine.faults
         self._store = driver.store
         self._is_split = False
 
@@ -139,7 +139,7 @@ class EarlyRenewals(Part):
     async def _renew(self) -> None:
         async for retry in Retry(first_s=2 * CHECK_EVERY_S, last_s=20.0):
             was_split, self._is_split = self._is_split, False
-            if self._components.states.get("store", "ok") == "ok" and not was_split:
+            if self._faults.state("store", "ok") == "ok" and not was_split:
                 retry.succeeded()
             else:
                 with suppress(services.MachineError, OSError):  # The timer starts it later.
@@ -167,7 +167,7 @@ class OtherManagers(Part):
             self._engine.faults.clear("other managers")
 
     def _lacks_store(self) -> bool:
-        return self._engine.components.states.get("store", "ok") != "ok"
+        return self._engine.faults.state("store", "ok") != "ok"
 
     def _read_copy(self) -> tuple[terms.Term, dict[str, str]] | None:
         if (copy := self._copies.read_current()) is None:

@@ -78,7 +78,7 @@ class HostNetworks(Part):
                 self._wake.clear()
                 problems = [*await self._leave_networks(), *await self._join_networks()]
                 if self._wanted or problems:
-                    self._site.engine.components.set(COMPONENT, Message.joined(problems) or "ok")
+                    self._site.engine.faults.set_component(COMPONENT, problems)
                 if not problems:
                     break
             await self._wake.wait()

@@ -71,8 +71,13 @@ KINDS = (
 _BY_CODE = {kind.code: kind for kind in KINDS}
 
 
-def fault_of(component: str, state: str, remedy: str | None = None) -> Fault:
-    """Return the fault of a component that is not "ok". A newer agent may have an unknown component."""
+def kind_of(component: str) -> FaultKind:
+    """Return the kind of a component's faults. A newer agent may have an unknown component."""
     code = component.replace(" ", "-")
-    kind = _BY_CODE.get(code) or _own(code, component)
+    return _BY_CODE.get(code) or _own(code, component)
+
+
+def fault_of(component: str, state: str, remedy: str | None = None) -> Fault:
+    """Return the fault of a component whose stored state is not "ok"."""
+    kind = kind_of(component)
     return Fault(kind, f"{component}: {state}", remedy or kind.remedy)

@@ -34,4 +34,10 @@ async def running(*works: Awaitable[None]) -> AsyncIterator[None]:
 
 def on_each_state(engine: Engine, receive: Callable[[str], None]) -> None:
     """Pass on each state that a component reports, also one that has not changed."""
-    engine.components.set = lambda name, state: receive(state)
+    set_component = engine.faults.set_component
+
+    def passed_on(name, problems):
+        set_component(name, problems)
+        receive(engine.faults.state(name))
+
+    engine.faults.set_component = passed_on

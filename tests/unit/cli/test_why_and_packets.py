@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from plait.agent.faults import Components
+from plait.agent.faults import Faults
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost, Problem
 from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE
@@ -108,11 +108,11 @@ def test_a_container_without_a_default_route_exchanges_nothing_with_the_outside(
 
 
 def test_reported_faults_are_found_whatever_their_wording(world) -> None:
-    components = Components()
-    components.set_problems("containers", ["other", replace(NO_DEFAULT_ROUTE(container="b"), text="one")])
+    faults = Faults("h2")
+    faults.set_component("containers", ["other", replace(NO_DEFAULT_ROUTE(container="b"), text="one")])
     silent = replace(GATEWAY_SILENT(gateway="203.0.113.1", network="wan", address="x"), text="two")
     world.put(Put(keys.health("h1"), encode(Health(host="h1", problems=(silent.of("host", "h1"),)))))
-    world.put(Put(keys.health("h2"), encode(Health(host="h2", details=components.details("h2")))))
+    world.put(Put(keys.health("h2"), encode(Health(host="h2", details=faults.health().details))))
     assert [fails(world, port, CLIENT)[0]["reason"] for port in "ba"] == ["one", "on host 'h1', two"]
     passes(world, "c", CLIENT)
 

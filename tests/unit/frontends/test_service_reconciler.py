@@ -18,7 +18,7 @@ async def test_a_record_of_a_newer_version_is_a_fault_and_does_not_end_the_agent
     await store.commit([], [Put(keys.service("s"), b'{"schema":999}')])
     site = site_of(Config(host="h1"), store)
     site.engine.faults.on_change = lambda problems: is_reported.set()
-    queue = WorkQueue(site.engine.components)
+    queue = WorkQueue(site.engine.faults)
     queue.add("s", ServiceReconciler(site, queue)._settle)
     await asyncio.wait_for(until_one_ends(queue.run(), is_reported.wait()), 30)
     (problem,) = site.engine.faults.reported

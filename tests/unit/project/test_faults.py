@@ -8,7 +8,7 @@ from string import Formatter
 
 import msgspec
 
-from plait.agent.faults import Components
+from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
 from plait.diagnose.problems import explained
 from plait.doctor.document import declared, document
@@ -66,14 +66,15 @@ def test_a_fault_is_explained_only_by_present_faults_of_its_own_host() -> None:
 
 
 def test_the_remedy_of_a_wrong_label_is_that_of_its_message() -> None:
-    member, states = read_member("a", {"plait.groups": "b:c"}, {}), Components()
-    states.set_problems("containers", [problem_of(member, f"is closed: {member.unknown_filter}")])
-    fault = components.fault_of("containers", states.states["containers"], states.remedies["containers"])
+    member, faults = read_member("a", {"plait.groups": "b:c"}, {}), Faults("h1")
+    faults.set_component("containers", [problem_of(member, f"is closed: {member.unknown_filter}")])
+    health = faults.health()
+    fault = components.fault_of(*health.components[0], dict(health.remedies)["containers"])
     assert fault.kind.code == "containers"
     assert fault.remedy.startswith("use 1 to 63 letters")
-    assert msgspec.json.encode((member, states.states, states.remedies))
-    states.set("containers", "it broke: badly")
-    assert not states.remedies
+    assert msgspec.json.encode((member, health))
+    faults.set_state("containers", "it broke: badly")
+    assert not faults.health().remedies
 
 
 def test_no_error_has_its_remedy_inside_its_problem() -> None:

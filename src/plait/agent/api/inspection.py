@@ -76,11 +76,11 @@ class Inspection(Part):
 
     async def status(self, request: JsonObject) -> JsonObject:
         """Return the agent's status: parts, counts, awaited sources, pending and refused flows."""
-        view, switch = self._engine.view, self._engine.switch
+        view, switch, health = self._engine.view, self._engine.switch, self._engine.faults.health()
         return {
             "host": view.host,
-            "components": dict(self._engine.components.states),
-            "remedies": dict(self._engine.components.remedies),
+            "components": dict(health.components),
+            "remedies": dict(health.remedies),
             "awaited": sorted(self._engine.gate.awaited),
             "ports": self._driver.reporting.statuses.counts(),
             "networks": view.count(Network),

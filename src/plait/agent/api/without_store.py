@@ -25,7 +25,7 @@ from plait.agent.part import Part
 from plait.diagnose.agent_view import CALL, AgentView
 from plait.model import formats
 from plait.model.codec import encode
-from plait.model.entities import Endpoint, Health, Host, LiveHost, Port
+from plait.model.entities import Endpoint, Host, LiveHost, Port
 from plait.model.membership import Admission
 from plait.model.messages import Message
 from plait.model.view.records import Key
@@ -79,7 +79,7 @@ class WithoutStore(Part):
         self._notes = read_notes(self._file)
         self._started_at, self._had_store = time.time(), False
         self._have_hosts_changed, self._is_unsaved = asyncio.Event(), asyncio.Event()
-        self._engine.components.on_change(self._note_store)
+        self._engine.faults.on_component(self._note_store)
         self._engine.on_dirty(self._note_hosts, "host")
         self._note_hosts({Key("host", name) for name in self._view.ids(LiveHost)})
 
@@ -104,15 +104,7 @@ class WithoutStore(Part):
 
     def _own_reports(self) -> Records:
         # The answer itself reports the store.
-        components = sorted(state for state in self._engine.components.states.items() if state[0] != "store")
-        health = Health(
-            host=self._view.host,
-            components=tuple(components),
-            contacts=self._driver.presence.contacts,
-            problems=self._engine.faults.reported,
-            details=self._engine.components.details(self._view.host),
-            remedies=tuple(self._engine.components.remedies.items()),
-        )
+        health = replace(self._engine.faults.health(without="store"), contacts=self._driver.presence.contacts)
         statuses = map(self._driver.reporting.statuses.last, self._view.ids(Port))
         return records_of_all([health, *filter(None, statuses)])
 
@@ -149,9 +141,8 @@ class WithoutStore(Part):
         )
 
     def _outage_reason(self) -> str:
-        state = self._engine.components.states.get("store", STARTING)
-        remedy = self._engine.components.remedies.get("store", "")
-        return "" if state in ("ok", STARTING) else Message.ending_in(state, remedy).problem
+        state = self._engine.faults.state("store", STARTING)
+        return "" if state in ("ok", STARTING) else state.problem
 
     async def _probe_store(self) -> str:
         """Return why the store does not answer, because its watches notice that only after some seconds."""
@@ -174,7 +165,7 @@ class WithoutStore(Part):
             return
         if self._outage_reason():
             self._notes.since, self._notes.is_since_exact = self._outage_start()
-        elif self._engine.components.states[component] == "ok":
+        elif self._engine.faults.state(component) == "ok":
             self._notes.since, self._had_store = None, True
             self._have_hosts_changed.set()
         self._is_unsaved.set()

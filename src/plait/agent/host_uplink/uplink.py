@@ -369,7 +369,7 @@ class HostUplink(DevicePart):
         state = Message.joined(dict.fromkeys(problems)) or "ok"
         if state != self._state:
             self._state = state
-            self._engine.components.set("host uplink", state)
+            self._engine.faults.set_state("host uplink", state)
             if self._fault or self._ports.refused:
                 log.warning("host uplink is not as desired, trying again", reason=state)
         if wanted is None or self._settled == set(candidates(view)):

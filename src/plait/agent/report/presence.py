@@ -25,12 +25,12 @@ from typing import NamedTuple
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.faults import Components
+from plait.agent.faults import Faults
 from plait.agent.part import Part
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model import codec
 from plait.model.checks import Invalid
-from plait.model.entities import Barriers, Contact, Health, Host, LiveHost, Problem
+from plait.model.entities import Barriers, Contact, Health, Host, LiveHost
 from plait.model.messages import Message, PlaitError
 from plait.retry import Retry
 from plait.store import keys
@@ -72,7 +72,7 @@ class _Displaced(Exception):
 
 
 class Presence(Part):
-    """Keeps the record set by `appear`, and the states of `components`, in the store.
+    """Keeps the record set by `appear`, and the health of `faults`, in the store.
 
     `address`: the underlay address, which distinguishes two hosts of one name. `on_name` gets whether the
     name is ours. With a `tenure`, health is under the controller's lease, and the live record under none,
@@ -87,7 +87,7 @@ class Presence(Part):
         address: str,
         ttl_s: float,
         stopped_ttl_s: float,
-        components: Components | None = None,
+        faults: Faults | None = None,
         on_name: Callable[[bool], None] = lambda is_ours: None,
         tenure: HostClaim | None = None,
     ) -> None:
@@ -101,17 +101,17 @@ class Presence(Part):
         self._live: LiveHost | None = None
         self._misses: tuple[str, ...] = ()
         self._denies: tuple[str, ...] = ()
-        self.components = components or Components()
+        self.faults = faults or Faults(host)
         self.contacts: tuple[Contact, ...] = ()
         """This host's contacts with other hosts in the mesh, if it encrypts."""
         self._barriers: Barriers = ()
-        self._problems: tuple[Problem, ...] = ()
         self._lease = LeaseKeeper(store, ttl_s)
         self._wake = asyncio.Event()
         self._written: dict[str, bytes] = {}
         self._revisions: dict[str, Revision] = {}
         self._is_check_due = False
-        self.components.on_change(lambda name: self._wake.set())
+        self.faults.on_component(lambda name: self._wake.set())
+        self.faults.on_change = lambda problems: self._wake.set()
 
     def appear(self, live: LiveHost) -> None:
         """Set the host's record, which other hosts need to reach it."""
@@ -121,11 +121,6 @@ class Presence(Part):
     def testify(self, misses: tuple[str, ...], denies: tuple[str, ...]) -> None:
         """Set these fields of the host's record; one that outlives the agent has neither."""
         self._misses, self._denies = misses, denies
-        self._wake.set()
-
-    def report(self, problems: tuple[Problem, ...]) -> None:
-        """Set the problems that are no state of a component."""
-        self._problems = problems
         self._wake.set()
 
     def report_contacts(self, contacts: tuple[Contact, ...]) -> None:
@@ -201,7 +196,7 @@ class Presence(Part):
             await self._store.commit([KeyAt(keys.inventory(self._host), ABSENT)], [record])
         else:
             await note_silence(self._store, self._host, None)
-        self.components.set(NAME, "ok")
+        self.faults.set_state(NAME, "ok")
         self._on_name(True)
         lease = await self._renewed_lease() if self._tenure is None else self._tenure.lease
         self._written = {
@@ -236,9 +231,9 @@ class Presence(Part):
             )
 
     def _report_taken(self, reason: str) -> None:
-        if self.components.states.get(NAME) != reason:
+        if self.faults.state(NAME) != reason:
             log.error("the name of this host is taken, waiting", reason=reason)
-        self.components.set(NAME, reason)
+        self.faults.set_state(NAME, reason)
         self._on_name(False)
 
     async def _keep_registered(self, lease: LeaseId) -> None:
@@ -261,16 +256,7 @@ class Presence(Part):
                 raise _Displaced
 
     async def _write_records(self, lease: LeaseId) -> None:
-        components = tuple(sorted(self.components.states.items()))
-        health = Health(
-            host=self._host,
-            components=components,
-            contacts=self.contacts,
-            barriers=self._barriers,
-            problems=self._problems,
-            details=self.components.details(self._host),
-            remedies=tuple(sorted(self.components.remedies.items())),
-        )
+        health = replace(self.faults.health(), contacts=self.contacts, barriers=self._barriers)
         live = self._live and replace(self._live, misses=self._misses, denies=self._denies)
         records: list[tuple[str, LiveHost | Health | None]] = [
             (keys.host(self._host), live),

@@ -44,7 +44,7 @@ class SmallMtus(Part):
                 least = min((host.underlay_mtu_bytes for host in view.all(LiveHost)), default=0)
                 of_routes, read_at = await asyncio.to_thread(narrow_route, others, least), monotonic()
             if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
-                self._engine.components.set(COMPONENT, reported := state)
+                self._engine.faults.set_state(COMPONENT, reported := state)
             await asyncio.sleep(_QUIET_S)
             await wait_at_most(self._wake, ROUTES_EVERY_S)
 

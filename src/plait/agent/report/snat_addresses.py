@@ -86,7 +86,7 @@ class SnatAddresses(Part):
                         retry.level, "addresses outside can't be claimed, trying again", reason=str(error)
                     )
             if self._physicals:
-                self._engine.components.set("addresses outside", Message.joined(problems) or "ok")
+                self._engine.faults.set_component("addresses outside", problems)
             await wait_at_most(self._wake, AGAIN_S if problems else None)
 
     def _on_dirty(self, dirty: set[Key]) -> None:

@@ -196,7 +196,7 @@ class SwitchDatabase(Part):
                 if isinstance(error, SwitchMisconfigured):
                     for part in self._parts.of(ConnectionPart):
                         part.stuck(reason)
-            self._engine.components.set(COMPONENT, reason)
+            self._engine.faults.set_state(COMPONENT, reason)
             if reconnect.is_new(reason):
                 log.warning("switch unavailable, traffic goes on, trying again", reason=reason)
 
@@ -210,7 +210,7 @@ class SwitchDatabase(Part):
             await part.set_up_underlay(vswitch, is_userspace=self._is_userspace)
         self._on_bridge(self._access.underlay(vswitch, self._underlay_address), bridge)
         _warn_of_shared_zones(vswitch, self._engine.faults)
-        self._engine.components.set(COMPONENT, self._choose_io(vswitch))
+        self._engine.faults.set_state(COMPONENT, self._choose_io(vswitch))
         reconnect.connected()
         self._drop_stale(vswitch)
         # Request everything again: devices that are plugged in already cost nothing.
@@ -299,7 +299,7 @@ class SwitchDatabase(Part):
         ]
         for message in wrong:
             log.warning("physical network can't be reached from here", reason=message)
-        self._engine.components.set("uplinks", Message.joined(wrong) or "ok")
+        self._engine.faults.set_component("uplinks", wrong)
 
     async def _report_ports(self, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""

@@ -209,4 +209,4 @@ class KernelPackets(UnderlayPart):
                 if was_taken:
                     log.error("the switch forwards nothing", reason=NOT_TAKEN)
             was_taken = is_taken
-            self._engine.components.set("kernel datapath", "ok" if is_taken else NOT_TAKEN)
+            self._engine.faults.set_state("kernel datapath", "ok" if is_taken else NOT_TAKEN)

@@ -76,7 +76,7 @@ class FlowProgramming(Part):
         self._foreign: list[tuple[str, Flow]] = []
         self._since_dump: list[ForeignFlowChange] | None = None
         self.repaired = 0
-        engine.components.set(COMPONENT, STARTING)
+        engine.faults.set_state(COMPONENT, STARTING)
 
     async def run(self) -> None:
         """Run for ever, through restarts of the switch."""
@@ -97,7 +97,7 @@ class FlowProgramming(Part):
                 reason = "the switch closed the connection"
             except (SwitchUnavailable, SwitchRefused) as error:
                 reason = str(error)
-            self._engine.components.set(COMPONENT, reason)
+            self._engine.faults.set_state(COMPONENT, reason)
             self._parts.notify(ConnectionPart, lambda part: part.switch_lost())
             if reconnect.is_new(reason):
                 log.warning("switch lost, connecting again", reason=reason)
@@ -105,7 +105,7 @@ class FlowProgramming(Part):
     async def _leave_alone(self, connection: OpenFlowConnection, reason: str) -> None:
         """Change nothing on this switch until it exits, because another version may replace it."""
         log.error("switch can't be used", reason=reason)
-        self._engine.components.set(COMPONENT, reason)
+        self._engine.faults.set_state(COMPONENT, reason)
         for part in self._parts.of(ConnectionPart):
             part.stuck(reason)
         async for _ in connection.events():
@@ -133,7 +133,7 @@ class FlowProgramming(Part):
                     await self._commit(connection, mods)
                 finally:
                     self._engine.switch_rests.set()
-            self._engine.components.set(COMPONENT, state := self._refusals() or "ok")
+            self._engine.faults.set_state(COMPONENT, state := self._refusals() or "ok")
             self._parts.notify(ConnectionPart, lambda part: part.serving(state))
             self._notify_confirmed()
             await self._engine.work.wait()

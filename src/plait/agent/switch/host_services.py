@@ -54,7 +54,7 @@ class HostServicesPlace(Part):
             try:
                 is_made = await to_its_end(partial(ensure, self.place))
             except NamespaceUnusable as error:
-                self._engine.components.set("host services", str(error))
+                self._engine.faults.set_state("host services", str(error))
                 if self._is_there.is_set():
                     log.warning("host services can't be repaired, trying again", reason=str(error))
                 return None
@@ -66,7 +66,7 @@ class HostServicesPlace(Part):
                     self.next_repair.set()
                     self.next_repair = asyncio.Event()
             self._is_there.set()
-            self._engine.components.set("host services", "ok")
+            self._engine.faults.set_state("host services", "ok")
             return self.place.device
 
     async def device(self) -> str:

@@ -221,7 +221,7 @@ class TunnelPorts(DevicePart):
             self._state = state
             if state != "ok":
                 log.warning("tunnels can't be as they should", reason=state)
-        self._engine.components.set("tunnels", state)
+        self._engine.faults.set_state("tunnels", state)
 
 
 def problem(refused: Mapping[Tunnel, str], own: Mapping[Transport, int], others: Collection[LiveHost]) -> str:

@@ -157,7 +157,7 @@ class UnderlayNeighbours(UnderlayPart):
         """
         listed = await _run_ip("-j", "neigh", "show", "dev", device)
         try:
-            neighbours = msgspec.json.decode(listed or b"[]", type=list[_Neighbour])
+            neighbours = msgspec.json.decode(listed or "[]", type=list[_Neighbour])
         except msgspec.DecodeError as error:
             log.warning("ip neigh says what is no list of neighbours", reason=str(error))
             return

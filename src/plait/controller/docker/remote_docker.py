@@ -78,7 +78,7 @@ class RemoteDocker(Part):
     async def run(self) -> None:
         """Run for ever."""
         while True:
-            self._site.engine.components.set(
+            self._site.engine.faults.set_state(
                 COMPONENT, Message("its relay is not connected", "start 'plait docker relay' there")
             )
             await self._site.engine.gate.opened()
@@ -95,7 +95,7 @@ class RemoteDocker(Part):
         await self._docker.endpoints.remember()
         relay.handlers = {"docker": self._answer}
         await relay.call("ask_here")
-        self._site.engine.components.set(COMPONENT, "ok")
+        self._site.engine.faults.set_state(COMPONENT, "ok")
         async with asyncio.TaskGroup() as tasks:
             works = (
                 self._attachments.run(),

@@ -93,7 +93,7 @@ class LinkPresence(ConnectionPart):
         if link != (known and known.link):
             engine.change([Change(DirectHere, "", None if link is None else DirectHere(link))])
         if link is not None:
-            self._engine.components.set("direct", "waiting for the view")
+            self._engine.faults.set_state("direct", "waiting for the view")
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.DIRECT_GATEWAY: self.receive_answer}
@@ -128,7 +128,7 @@ class LinkPresence(ConnectionPart):
             if here is not None:
                 await self._announce(here)
             problem = self._problem(self._link, here)
-            self._engine.components.set("direct", problem or "ok")
+            self._engine.faults.set_state("direct", problem or "ok")
             await wait_at_most(self._wake, RETRY_S if problem else REFRESH_S)
 
     async def _announce(self, here: DirectUplink) -> None:

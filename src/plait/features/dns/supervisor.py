@@ -93,7 +93,7 @@ class ResolverSupervisor(CachePart):
         """The connection to a resolver that has got all entries."""
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
-        self._engine.components.set(COMPONENT, STARTING)
+        self._engine.faults.set_state(COMPONENT, STARTING)
 
     async def run(self) -> None:
         """Run for ever."""
@@ -104,13 +104,13 @@ class ResolverSupervisor(CachePart):
             try:
                 reader, writer = await self._connect()
             except (NoResolver, OSError) as error:
-                self._engine.components.set(COMPONENT, f"no resolver: {error}")
+                self._engine.faults.set_state(COMPONENT, f"no resolver: {error}")
             else:
                 try:
                     await self._feed(reader, writer, retry)
                 except (NoResolver, OSError, MalformedMessage) as error:
                     log.warning("resolver is lost, looking for another", reason=str(error))
-                    self._engine.components.set(COMPONENT, f"no resolver: {error}")
+                    self._engine.faults.set_state(COMPONENT, f"no resolver: {error}")
                 finally:
                     self._writer = None
                     writer.transport.abort()
@@ -154,7 +154,7 @@ class ResolverSupervisor(CachePart):
             await writer.drain()
         retry.succeeded()
         self._writer = writer
-        self._engine.components.set(COMPONENT, "ok")
+        self._engine.faults.set_state(COMPONENT, "ok")
         await until_one_ends(
             self._send_changes(writer, hello),
             self._receive(reader, decoder),
@@ -236,7 +236,7 @@ class ResolverSupervisor(CachePart):
             self.report = message
             self._engine.faults.set("DNS queue", *([DNS_CROWDED()] if message.is_crowded else []))
             self.on_queries(dict(message.busy))
-            self._engine.components.set(COMPONENT, message.problem or "ok")
+            self._engine.faults.set_state(COMPONENT, message.problem or "ok")
         elif isinstance(message, Ask | OpenAddresses):
             self._asked.put_nowait(message)
         elif isinstance(message, NameEvent):

@@ -61,7 +61,7 @@ class Migration(Part):
             self._report(obstacle)
 
     def _report(self, obstacle: str) -> None:
-        self._engine.components.set(
+        self._engine.faults.set_state(
             MIGRATION_COMPONENT, f"unencrypted tunnels are still accepted: {obstacle}"
         )
 

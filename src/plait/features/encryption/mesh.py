@@ -335,7 +335,7 @@ class Mesh(UnderlayPart):
             self._is_unsaved = True
 
     def _report(self, problem: str) -> None:
-        self._engine.components.set("mesh", problem or self._name_problem or "ok")
+        self._engine.faults.set_state("mesh", problem or self._name_problem or "ok")
 
     # -- for as long as the agent runs
 
@@ -367,9 +367,9 @@ class Mesh(UnderlayPart):
                     reason=reason,
                 )
                 remedy = "check that ovs-vswitchd runs, and that option ovs_rundir is its folder"
-                self._engine.components.set("mesh route", Message(reason, remedy))
+                self._engine.faults.set_state("mesh route", Message(reason, remedy))
             if reason is not None:
-                self._engine.components.set("mesh route", "ok")
+                self._engine.faults.set_state("mesh route", "ok")
             await asyncio.sleep(CHECK_EVERY_S)
         await asyncio.Event().wait()
 

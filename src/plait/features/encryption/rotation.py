@@ -114,7 +114,7 @@ class Rotation:
                 problem = await self._take_round(installed, living)
             except UNUSABLE as error:
                 problem = f"keys can't change: {error}"
-            self._engine.components.set(KEY_COMPONENT, problem or "ok")
+            self._engine.faults.set_state(KEY_COMPONENT, problem or "ok")
             is_same = before == self._detours.stances
             pause_s = min(1.5 * pause_s, LAST_PAUSE_S) if is_same else FIRST_PAUSE_S
             is_announced = any(each.detour_key for each in (installed.here, *installed.members.values()))

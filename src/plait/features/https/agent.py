@@ -86,7 +86,7 @@ class ProxyCalls(Part):
         except (OSError, Invalid) as error:
             unreadable = Message(f"{self._file} can't be read ({error})", SET_UP_AGAIN)
             problem = unreadable if isinstance(error, OSError) else Message.quoting(error)
-            self._driver.engine.components.set(COMPONENT, problem)
+            self._driver.engine.faults.set_state(COMPONENT, problem)
             await self._is_enabled.wait()
         await self._loaded().run(self._settings)
 
@@ -106,7 +106,7 @@ class ProxyCalls(Part):
             "host": self._driver.config.host,
             "namespace": namespace_of(self._driver.config),
             "settings": msgspec.to_builtins(self._settings),
-            "state": self._driver.engine.components.states.get(COMPONENT, "ok"),
+            "state": str(self._driver.engine.faults.state(COMPONENT, "ok")),
             "proxies": 0 if self._proxy is None else self._proxy.count,
             "refused": {} if self._proxy is None else self._proxy.refusals,
             "remarks": [] if self._proxy is None else self._proxy.remarks,

@@ -234,7 +234,7 @@ def parts(driver: Driver) -> Iterator[Part]:
         return
     engine.change([Change(MetadataAddresses, "", MetadataAddresses(options.metadata_addresses))])
     url, secret = options.metadata_proxy, options.metadata_proxy_secret or ""
-    nova = None if url is None else Nova(url, secret, partial(engine.components.set, "metadata"))
+    nova = None if url is None else Nova(url, secret, partial(engine.faults.set_state, "metadata"))
     yield MetadataServer(Guests(engine), place, nova, faults=engine.faults)
 
 

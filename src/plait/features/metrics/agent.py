@@ -84,7 +84,7 @@ def metrics_parts(driver: Driver, guards: FrameGuards | None) -> Iterator[Part]:
             "/metrics": host.samples,
             "/metrics/cluster": partial(cluster_samples, driver.store),
         }
-        on_state = partial(driver.engine.components.set, "metrics")
+        on_state = partial(driver.engine.faults.set_state, "metrics")
         yield MetricsServer(config.metrics_address, pages, token=config.metrics_token, on_state=on_state)
 
 

@@ -119,7 +119,7 @@ class DnsServers:
         problems = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
         if (faults := list(dict.fromkeys(problems))) != self._reported:
             self._reported = faults
-            self._site.engine.components.set_problems(COMPONENT, faults)
+            self._site.engine.faults.set_component(COMPONENT, faults)
 
     def _has_other_hosts(self, id: str) -> bool:
         """Whether the network of a port has endpoints on other hosts."""

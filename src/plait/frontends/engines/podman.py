@@ -77,7 +77,7 @@ class PodmanLabels:
         if problem is not None:
             log.warning("labels of podman can't be read", reason=problem)
             problem = f"containers are refused, because their labels can't be read: {problem}. {_WAY_OUT}"
-        self._site.engine.components.set(_COMPONENT, problem or "ok")
+        self._site.engine.faults.set_state(_COMPONENT, problem or "ok")
 
 
 def storage_folders(option: Path, configurations: Sequence[Path] = _CONFIGURATIONS) -> tuple[Path, ...]:

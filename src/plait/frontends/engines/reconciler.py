@@ -67,7 +67,7 @@ class ContainerReconciler(Part):
 
     def __init__(self, site: Site) -> None:
         self.tasks: TaskServices | None = None
-        self.queue = WorkQueue(site.engine.components)
+        self.queue = WorkQueue(site.engine.faults)
         self.services = serving.ServiceReconciler(site, self.queue)
         self._site = site
         self._own = site.own

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 import structlog
 from msgspec import DecodeError
 
-from plait.agent.faults import Components
+from plait.agent.faults import Faults
 from plait.frontends.http import HttpError
 from plait.model.faults import Fault
 from plait.retry import Retry
@@ -40,8 +40,8 @@ _AT_ONCE, _COUNTS_FOR_S = 8, 1.0
 class WorkQueue:
     """The steps that are due, by container."""
 
-    def __init__(self, components: Components) -> None:
-        self._components = components
+    def __init__(self, faults: Faults) -> None:
+        self._faults = faults
         self._is_due: dict[_Job, asyncio.Event] = {}
         """Has every job that waits for its turn, runs, or pauses before its next attempt."""
         self._new = asyncio.Queue[_Job]()
@@ -82,7 +82,7 @@ class WorkQueue:
         else:
             del self._problems[id, step]
         present = [problem for problems in self._problems.values() for problem in problems]
-        self._components.set_problems(_COMPONENT, present)
+        self._faults.set_component(_COMPONENT, present)
 
     @contextmanager
     def deadline(self, id: str, step: Step, within_s: float, problem: str) -> Iterator[None]:

@@ -79,10 +79,10 @@ async def test_component_health_is_written_when_it_fails_and_when_it_recovers() 
         return {} if value is None else dict(codec.decode(Health, value).components)
 
     async with running(present.run()), asyncio.timeout(10):
-        present.components.set("disk", "full")
+        present.faults.set_state("disk", "full")
         while (await components()).get("disk") != "full":  # noqa: ASYNC110 - a store has no event
             await asyncio.sleep(0)
-        present.components.set("disk", "ok")
+        present.faults.set_state("disk", "ok")
         while (await components()).get("disk") != "ok":  # noqa: ASYNC110 - a store has no event
             await asyncio.sleep(0)
 
@@ -173,7 +173,7 @@ async def test_a_lease_that_outlasts_an_outage_is_kept_and_the_host_record_is_no
         await until_stands(memory, keys.host("h1"), LIVE)
         store.lose()
         failed.clear()
-        present.components.set("disk", "full")
+        present.faults.set_state("disk", "full")
         await failed.wait()
         store.find()
         health = Health(host="h1", components=(("disk", "full"), (NAME, "ok")))
@@ -190,14 +190,14 @@ async def test_the_second_agent_of_a_name_says_so_and_is_silent_until_the_first_
         health = await found(store, keys.health("h1"))
         async with running(second.run()):
             await until(lambda: names == [False])
-            assert HERE in second.components.states[NAME]
-            assert "of its own" in second.components.states[NAME]
+            assert HERE in second.faults.state(NAME)
+            assert "of its own" in second.faults.state(NAME)
             assert await found(store, keys.host("h1")) == LIVE
             assert await found(store, keys.health("h1")) == health
             await store.revoke(store.granted[0][0])
             await until_stands(store, keys.host("h1"), codec.encode(LiveHost(name="h1", vtep=THERE)))
             assert names[-1] is True
-            assert second.components.states[NAME] == "ok"
+            assert second.faults.state(NAME) == "ok"
 
 
 async def test_an_agent_that_slept_while_another_took_its_name_does_not_take_it_back() -> None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from plait.agent.api.calls import NotNow
-from plait.agent.faults import Components, Faults
+from plait.agent.faults import Faults
 from plait.agent.options.config import Config
 from plait.cli.cluster.removal import FEATURE_REMOVAL
 from plait.features.https import host, unit
@@ -45,7 +45,7 @@ class Agent:
         self.problems: list[str] = []
         self.has_reported = asyncio.Event()
         gate = SimpleNamespace(opened=lambda: asyncio.sleep(0))
-        engine = SimpleNamespace(faults=Faults("h1"), components=Components(), gate=gate)
+        engine = SimpleNamespace(faults=Faults("h1"), gate=gate)
         engine.faults.on_change = self._report
         self.calls = ProxyCalls(SimpleNamespace(config=config, engine=engine, appear_again=lambda: None))
         self.calls._proxy = proxy

@@ -333,9 +333,7 @@ class Proxy:
 
     def _report(self, **problems: str) -> None:
         self._problems |= problems
-        self._site.engine.components.set(
-            COMPONENT, Message.joined(filter(None, self._problems.values())) or "ok"
-        )
+        self._site.engine.faults.set_component(COMPONENT, filter(None, self._problems.values()))
 
 
 def _is_fine(certificate: Validity | None) -> bool:
