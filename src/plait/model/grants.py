@@ -79,6 +79,7 @@ class Confinement(Entity, frozen=True, kw_only=True):
     """All that other hosts believe of a confined host. Only managers write it.
 
     `networks`: by their ids. `underlay_mtu_bytes`: the first that it has reported; None before that.
+    `mesh_address`: its only address in the mesh; "" while it has none.
     """
 
     kind: ClassVar[str] = "confinement"
@@ -86,6 +87,7 @@ class Confinement(Entity, frozen=True, kw_only=True):
     host: str
     networks: dict[str, NetworkGrant] = msgspec.field(default_factory=dict)
     underlay_mtu_bytes: int | None = None
+    mesh_address: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
