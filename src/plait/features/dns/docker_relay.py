@@ -15,9 +15,8 @@ from plait.features.dns.resolver.first_answers import AskDocker
 from plait.net.dns_redirect import DOCKER, Redirect
 from plait.wire.dns import HEADER_BYTES, MAX_MESSAGE_BYTES
 
-MAX_WAITING = 4096
+MAX_WAITING, MAX_BY_TCP = 4096, 1024
 """Docker itself forwards 1,024 queries of a container at once."""
-_MAX_CONNECTIONS = 1024
 _libc = ctypes.CDLL(None)
 
 
@@ -45,8 +44,12 @@ class DockerRelay:
         for task in self._tasks:
             task.cancel()
 
+    def load(self, *, by_tcp: bool) -> float:
+        """Return the part of a protocol's limit that waiting queries take."""
+        return len(self._tasks) / MAX_BY_TCP if by_tcp else len(self._waiting) / MAX_WAITING
+
     def ask(self, asked: AskDocker) -> None:
-        if len(self._waiting) >= MAX_WAITING or len(self._tasks) >= _MAX_CONNECTIONS:
+        if self.load(by_tcp=asked.by_tcp) >= 1:
             self._loop.call_soon(self._on_end, asked, None)
         elif asked.by_tcp:
             self._tasks.add(task := asyncio.create_task(self._ask_by_tcp(asked)))

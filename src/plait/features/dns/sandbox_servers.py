@@ -23,8 +23,8 @@ from plait.features.dns.servers import AT_ONCE, MAX_QUESTION_BYTES, converse, re
 from plait.net.dns_redirect import Ports, Redirect
 from plait.net.reexec import inherited_socket
 
-MAX_CONNECTIONS = 1024
-"""The limit for one container. Further connections wait in the listener's backlog."""
+MAX_CONNECTIONS = 2048
+"""The limit for one container. Further ones are closed: in the backlog they would block the relay's own."""
 _MESSAGE_BYTES = 8192
 _PAUSE_S = 0.1
 
@@ -59,6 +59,7 @@ class SandboxServers:
     def ask_docker(self, asked: AskDocker) -> None:
         if (server := self._servers.get(asked.origin.path)) is not None:
             server.relay.ask(asked)
+            self._first.note_load(server.relay.load(by_tcp=asked.by_tcp), monotonic())
 
     async def listen(self, listener: socket.socket) -> None:
         """Serve the latest agent, until cancelled."""
@@ -132,13 +133,20 @@ class _Server:
         reply(asked.held.token, answer)
 
     async def _accept_all(self) -> None:
-        room = asyncio.Semaphore(MAX_CONNECTIONS)
+        clients: set[asyncio.Task[None]] = set()
         async with asyncio.TaskGroup() as tasks:
             while True:
                 accepted, peer = await _accept(self.sockets.tcp)
-                if not self.relay.takes(accepted, peer):
-                    await room.acquire()
-                    tasks.create_task(self._converse(accepted)).add_done_callback(lambda _: room.release())
+                if self.relay.takes(accepted, peer):
+                    continue
+                if len(clients) < MAX_CONNECTIONS:
+                    clients.add(client := tasks.create_task(self._converse(accepted)))
+                    client.add_done_callback(clients.discard)
+                else:
+                    accepted.close()
+                self._first.note_load(len(clients) / MAX_CONNECTIONS, monotonic())
+                self._on_turn()
+                await asyncio.sleep(0)  # Accepting does not yield while clients wait.
 
     async def _converse(self, accepted: socket.socket) -> None:
         with suppress(OSError):

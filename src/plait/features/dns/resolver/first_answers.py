@@ -49,6 +49,7 @@ class FirstAnswers:
 
     def __init__(self, resolver: "Resolver") -> None:
         self._resolver = resolver
+        self.note_load = resolver.note_load
         self._scopes: dict[Origin, SandboxScope] = {}
         self._overdue: set[str] = set()
         self._of_new = EarlyQueries(lambda query: self._is_new(_origin(query).path))

@@ -129,6 +129,11 @@ class Resolver:
         waiting = self.forwarding, self.asking, self._early, self._unknown, self.outside, self.first
         return min(each.next_deadline() for each in waiting)
 
+    def note_load(self, load: float, now: float) -> None:
+        """Note the part, 0 to 1, that a client has used of one of its limits."""
+        if load >= NEARLY_FULL:
+            self._crowded_at = now
+
     def is_crowded(self, now: float) -> bool:
         """Whether a client's waiting queries have recently been near a limit."""
         return now < self._crowded_at + CROWDED_FOR_S
@@ -241,8 +246,7 @@ class Resolver:
         """Pass a query to the upstream servers."""
         client, _, token, by_tcp, _ = query
         self.counts.forwarded += 1
-        if max(self.forwarding.load(client), self.outside.load(client)) >= NEARLY_FULL:
-            self._crowded_at = now
+        self.note_load(max(self.forwarding.load(client), self.outside.load(client)), now)
         cached = self.forwarding.ask(
             other.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=other.is_near
         )
