@@ -9,7 +9,6 @@ from plait.agent.switch.datapath import SwitchSockets
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features import PARTS, Hook
 from plait.features.direct.agent import LinkPresence, NumberedConnections
-from plait.features.direct.probes import DirectProbes
 from plait.features.dns.agent import Dns
 from plait.features.dns.supervisor import ResolverSupervisor
 from plait.features.domains.agent import DomainRules
@@ -42,6 +41,8 @@ def core_parts(driver: Driver) -> Iterator[Part]:
         engine, switch.put_out, switch.flows_with, is_wanted=config.direct_link is not None
     )
     if config.direct_link is not None:
+        from plait.features.direct.probes import DirectProbes
+
         yield DirectProbes(engine, switch)
 
     yield (lookup := OnDemandLookup(engine, driver.store, driver.reach, config, switch))

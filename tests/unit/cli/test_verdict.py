@@ -10,7 +10,7 @@ from tests.support import scenery
 from plait.agent.faults import MAX_REPORTED, Faults
 from plait.api.live import SharedVerdict
 from plait.diagnose import status
-from plait.features.metrics.agent import cluster_samples
+from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import text
 from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born

@@ -27,13 +27,11 @@ from plait.agent.switch.conntrack import conntrack_usage
 from plait.agent.switch.flows import actual
 from plait.apps.catalogue import DEFAULTS, RULES
 from plait.compile import cookies_of
-from plait.diagnose.status import HostOverview, settled_overview
 from plait.features.metrics import catalogue
 from plait.features.metrics.exposition import CONTENT_TYPE, Sample, histogram_samples, text
 from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import CROWDED, FLOODING, dropped_by_throttling
 from plait.flows import punt
-from plait.intent.commit.allocation import address_usage
 from plait.model.entities import LiveHost, Network, Port, PortState
 from plait.model.messages import Message
 from plait.model.view.records import Attachment, PeerPorts, PeerStates, Throttle
@@ -43,8 +41,7 @@ from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.types import USERSPACE
 from plait.retry import Retry
-from plait.store import keys
-from plait.store.api import Store, StoreError
+from plait.store.api import StoreError
 from plait.wire.openflow.multipart import MeterStats
 
 LIMITS = HttpLimits(body_bytes=None, connections=16, request_s=5.0, connection_s=60.0)
@@ -52,7 +49,6 @@ _HEADERS = {401: (("WWW-Authenticate", "Bearer"),), 405: (("Allow", "GET, HEAD")
 
 Collect = Callable[[], Awaitable[Iterable[Sample]]]
 
-_STATES = ("ok", "degraded", "resting", "dead")
 SWITCH_TIMEOUT_S = 5.0
 """Half of the time that Prometheus waits by default."""
 
@@ -80,6 +76,8 @@ def metrics_parts(driver: Driver, guards: FrameGuards | None) -> Iterator[Part]:
     host, config = HostMetrics(driver, guards), driver.config
     yield host
     if config.metrics_address is not None:
+        from plait.features.metrics.cluster import cluster_samples
+
         pages: dict[str, Collect] = {
             "/metrics": host.samples,
             "/metrics/cluster": partial(cluster_samples, driver.store),
@@ -149,33 +147,6 @@ class MetricsServer(Part):
         return self._token is None or (
             scheme.lower() == b"bearer" and hmac.compare_digest(sent.strip(), self._token.encode())
         )
-
-
-async def cluster_samples(store: Store) -> list[Sample]:
-    """Return the samples of the whole cluster. Raises StoreError.
-
-    They cost a read of all hosts, ports, services and claimed addresses.
-    """
-    seen = await settled_overview(store)
-    hosts = Counter(map(_state, seen.hosts))
-    warnings = Counter(each.is_warning for each in seen.verdict)
-    codes = Counter(each.code for each in seen.verdict)
-    subnets = await address_usage(store)
-    return [
-        catalogue.CLUSTER_PROBLEMS(warnings[False], "error"),
-        catalogue.CLUSTER_PROBLEMS(warnings[True], "warning"),
-        *(catalogue.CLUSTER_FAULTS(count, code) for code, count in sorted(codes.items())),
-        *(catalogue.CLUSTER_HOSTS(hosts[state], state) for state in _STATES),
-        catalogue.CLUSTER_VNIS(len((await store.snapshot(keys.VNIS)).items)),
-        catalogue.CLUSTER_ADDRESSES(max(subnets.values(), default=0)),
-        catalogue.CLUSTER_STORE_PROBLEMS(len(seen.problems)),
-    ]
-
-
-def _state(host: HostOverview) -> str:
-    if host.state.health is None or host.state.lost_by:
-        return "resting" if host.state.alive else "dead"
-    return "degraded" if host.own_problems else "ok"
 
 
 class HostMetrics(Part):

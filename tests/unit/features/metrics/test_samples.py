@@ -7,7 +7,8 @@ import pytest
 
 from plait.agent.feeds.known_store import Histogram
 from plait.features.metrics import catalogue
-from plait.features.metrics.agent import Totals, cluster_samples
+from plait.features.metrics.agent import Totals
+from plait.features.metrics.cluster import cluster_samples
 from plait.features.metrics.exposition import Metric, histogram_samples, text
 from plait.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
