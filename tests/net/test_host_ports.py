@@ -12,6 +12,7 @@ import pytest
 
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
+from plait.doctor.checks.switch import crowded_relay
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.net.host_uplink import docker_dns, relay
@@ -149,6 +150,20 @@ def test_a_port_that_the_engine_binds_counts_as_held_and_stays_free(folder: Path
 def test_docker_s_next_server_is_the_first_of_ipv4_behind_the_resolver(tmp_path: Path, text, server) -> None:
     (tmp_path / "daemon.json").write_text(text)
     assert docker_dns.next_server(tmp_path / "daemon.json") == server
+
+
+def test_a_self_check_warns_before_the_relay_is_full(folder: Path, monkeypatch) -> None:
+    monkeypatch.setattr(relay, "MOST_CONNECTIONS", 100)
+    with socket.create_server(("127.0.0.1", 0)) as server, ExitStack() as stack:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = at(free.getsockname()[1])
+        relayed = port.relayed._replace(target_number=server.getsockname()[1])
+        agent(folder).hold([replace(port, relayed=relayed)], 1)
+        for further_clients, codes in ((70, []), (10, ["relay-nearly-full"])):
+            for _ in range(further_clients):
+                stack.enter_context(socket.create_connection(port.listener[1:]))
+                stack.enter_context(server.accept()[0])
+            assert [finding.fault.kind.code for finding in crowded_relay(folder)] == codes
 
 
 def test_the_second_publication_of_a_port_is_refused(folder: Path) -> None:

@@ -125,6 +125,11 @@ BRIDGE_FOREIGN = FaultKind(
 _CONNTRACK = "the conntrack table has {count:,} of at most {limit:,} connections, and then drops new ones"
 CONNTRACK_FULL = FaultKind("conntrack-full", _CONNTRACK, "{command}")
 CONNTRACK_FILLING = _warning("conntrack-nearly-full", _CONNTRACK, "{command}")
+RELAY_FILLING = _warning(
+    "relay-nearly-full",
+    "about {count:,} clients of published ports are relayed, and one port takes {limit:,} at most",
+    "give the containers' network a subnet of their clients' IP version",
+)
 
 # -- the underlay
 

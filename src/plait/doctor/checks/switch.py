@@ -1,12 +1,15 @@
 """Open vSwitch and the kernel below it: daemons, versions, settings, datapath and connection tracker."""
 
+import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from plait.agent.host_uplink.ports import PID_FILE
 from plait.agent.options.switch import Datapath
 from plait.agent.switch.access import version_problem
 from plait.agent.switch.conntrack import conntrack_usage
@@ -16,7 +19,9 @@ from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.doctor.offload import offloaded_bytes
 from plait.model import components
 from plait.net.appctl import appctl
+from plait.net.host_uplink import relay
 from plait.net.netlink import has_kernel_datapath, takes_missed_packets
+from plait.net.process_id import ProcessId
 from plait.net.vswitch.index import SwitchIndex
 from plait.net.vswitch.plan import refuse_foreign_bridge
 from plait.net.vswitch.types import USERSPACE, SwitchConfig, SwitchMisconfigured
@@ -51,12 +56,25 @@ async def switch(facts: Facts) -> Results:
         yield Finding(faults.SWITCH_DEBUG_LOG())
 
 
+def crowded_relay(state_dir: Path) -> Iterator[Finding]:
+    """Count the relay's clients without waking it: a TCP client takes two of its descriptors."""
+    process = ProcessId.read(state_dir / PID_FILE)
+    if process is None or not process.alive:
+        return
+    with suppress(OSError):
+        count = len(os.listdir(f"/proc/{process.pid}/fd")) // 2
+        if count >= _NEARLY_FULL * relay.MOST_CONNECTIONS:
+            yield Finding(faults.RELAY_FILLING(count=count, limit=relay.MOST_CONNECTIONS))
+
+
 async def conntrack(facts: Facts) -> Results:
-    """The connection tracker has capacity for new connections."""
+    """The connection tracker and the relay of published ports have capacity for new connections."""
     rundir, is_userspace = str(facts.config.ovs_rundir), facts.is_userspace()
     if not facts.is_switch_local:
         yield "on another machine"
         return
+    for finding in crowded_relay(facts.config.state_dir):
+        yield finding
     room = await conntrack_usage(rundir, is_userspace=is_userspace)
     if room is None:
         raise Skipped("the number of connections can't be read")

@@ -41,6 +41,7 @@ from plait.net import conntrack
 from plait.net.appctl import AppctlError, appctl
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
+from plait.tasks import next_tick
 
 log = structlog.get_logger("plait.shares")
 
@@ -74,7 +75,7 @@ NEARLY_CROWDED = FaultKind(
 
 def pause_s(spare: float) -> float:
     """Return the time until the next reading, while so many more entries would need no action."""
-    return min(max(spare / _FILLS_PER_S, TICK_S), LONGEST_TICK_S)
+    return max(min(spare / _FILLS_PER_S, LONGEST_TICK_S) // 1, TICK_S)
 
 
 class ConnectionLimits(Part):
@@ -104,7 +105,7 @@ class ConnectionLimits(Part):
                 self._engine.faults.set("connections", UNCOUNTED(error=error))
                 if problem != (problem := str(error)):
                     log.warning("connections can't be counted, so ports have no share", reason=problem)
-            await asyncio.sleep(pause_s(spare))
+            await next_tick(pause_s(spare))
 
     def _is_userspace(self) -> bool:
         here = self._engine.view.get(LiveHost, self._engine.view.host)
@@ -123,7 +124,8 @@ class ConnectionLimits(Part):
         if total < plenty or self._smallest_share >= 1:
             self._close(set())
             self._engine.faults.clear(NEARLY_CROWDED.code)
-            return plenty - total
+            # Closed connections can take a range for SNAT within seconds, however large the tracker is.
+            return plenty - total if is_userspace else 0
         view, began = self._engine.view, monotonic()
         ofports = (each.ofport for each in view.all(Attachment))
         zones = {tenant: (at, nat_zone(at)) for at in ofports if (tenant := tenant_at(view, at))}
