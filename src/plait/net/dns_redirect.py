@@ -1,16 +1,17 @@
 """Sockets and nftables rules in a container's network namespace that take its queries to Docker's resolver.
 
     table plait-dns        to 127.0.0.11:53, unless a relay sends it --> DNAT to the servers' ports
-    table plait-dns-guard  to any other port of 127.0.0.11 --> dropped, but for a name without a dot
+    table plait-dns-guard  to any other port of 127.0.0.11 --> dropped, but for Docker's own names
 
 Port 53 itself stays free for the container's own servers. The redirected packets have a conntrack zone of
 their own, so a client that keeps its socket changes over at once, to Plait and back. Rewriting each packet
 would do that, too, but current kernels refuse it in user namespaces.
 
-The kernel removes the first table with the netlink socket that owns it (Linux 5.13); the guard stays. nft(8)
-could not leave that socket behind.
+The kernel removes the first table with the netlink socket that owns it (Linux 5.13), and lets no other socket
+change it. nft(8) could not leave that socket behind. The guard exists twice: with an owner, against a
+container that has NET_ADMIN, and without one, to outlast all processes.
 
-Call `redirect` and `set_guard` inside the namespace. They raise OSError.
+Call `redirect`, `remove_guard` and `Guard()` inside the namespace. Everything raises OSError.
 Source: include/uapi/linux/netfilter/nf_tables.h.
 """
 
@@ -19,8 +20,9 @@ import os
 import re
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
+from functools import lru_cache
 from typing import NamedTuple
 
 from plait.net.netlink_messages import ACKNOWLEDGE, CREATE, Request, ask, attribute, commit
@@ -37,8 +39,10 @@ _SIOCSIFFLAGS, _LOOPBACK_UP = 0x8914, struct.pack("16sH22x", b"lo", 1)
 _NFTABLES, _BATCH_BEGIN, _BATCH_END, _APPEND, _NESTED = 10, 16, 17, 0x800, 0x8000
 _NEW_TABLE, _GET_TABLE, _DELETE_TABLE, _NEW_CHAIN, _NEW_RULE = 0, 1, 2, 3, 6
 _OWNER = 2
-_BEFORE_TRACKER, _BEFORE_DOCKERS_NAT, _INPUT = (b"filter", 3, -310), (b"nat", 3, -110), (b"filter", 1, 0)
+_BEFORE_TRACKER, _BEFORE_DOCKERS_NAT = (b"filter", 3, -310), (b"nat", 3, -110)
 """The type, hook and priority of chains."""
+_END_OF_INPUT = b"filter", 1, (1 << 31) - 1
+"""No later chain can rewrite a packet behind it: among equal priorities, the kernel runs the newest first."""
 _ZONE, _DNAT = 17, 1
 _DROP, _ACCEPT = 0, 1
 _VERDICT, _REGISTER = 0, 1
@@ -49,6 +53,11 @@ _PROTOCOLS = socket.IPPROTO_UDP, socket.IPPROTO_TCP
 _NAME_AT = 20
 """Behind the headers of UDP and DNS."""
 _LABEL_LENGTHS = range(1, 64)
+_ADDRESS_TYPES = b"\0\x01", b"\0\x1c"
+"""A and AAAA. Docker forwards most other types, even for its own names."""
+_REGISTER_BYTES = 16
+_MOST_NAMES = 256
+"""A transaction must fit into a socket's buffer."""
 
 Ports = tuple[int, int]
 """The servers' ports for UDP and TCP."""
@@ -78,8 +87,8 @@ def is_supported() -> bool:
     return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (5, 13)
 
 
-def redirect() -> Redirect:
-    """Redirect the queries to new sockets, until these are closed."""
+def redirect(prepare: Callable[[Ports], None] = lambda ports: None) -> Redirect:
+    """Redirect the queries to new sockets, until these are closed. `prepare` gets their ports first."""
     with ExitStack() as stack:
         kinds = socket.SOCK_DGRAM, socket.SOCK_STREAM
         owner = stack.enter_context(_netlink())
@@ -91,18 +100,49 @@ def redirect() -> Redirect:
             with suppress(PermissionError):  # The host is a container itself.
                 opened.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
         made.tcp.listen(_BACKLOG)
+        prepare(made.ports)
         _commit(owner, _redirect_table(made.ports))
         stack.pop_all()
     return made
 
 
-def set_guard(ports: Ports | None) -> None:
-    """Keep names with a dot from all servers but those at `ports`; None removes the guard."""
-    if ports is None and not _has_guard():
-        return
-    emptied = [_request(kind, {1: _GUARD}) for kind in (_NEW_TABLE, _DELETE_TABLE)]
-    with _netlink() as kernel:
-        _commit(kernel, [*emptied, *(() if ports is None else _guard_table(ports))])
+class GuardRules(NamedTuple):
+    """Only the servers at `ports` get queries, except those for the addresses of `names`.
+
+    These are single labels; None: any single label.
+    """
+
+    ports: Ports
+    names: frozenset[bytes] | None
+
+
+class Guard:
+    """A namespace's guard. The container can't remove it while any process has the socket `owner`."""
+
+    def __init__(self) -> None:
+        self.owner = _netlink()
+        # The resolver may still hold the table of an earlier agent.
+        self._owned = _GUARD[:-1] + f"-{os.urandom(4).hex()}\0".encode()
+
+    def set(self, guard: GuardRules) -> None:
+        with suppress(BlockingIOError):
+            while self.owner.recv(1, socket.MSG_DONTWAIT):
+                pass  # A refused transaction leaves a message for each of its requests.
+        rules = list(_guard_rules(guard))
+        for table, flags in ((self._owned, _OWNER), (_GUARD, 0)):
+            chain = _chain(table, b"queries\0", _END_OF_INPUT, rules)
+            _commit(self.owner, [*_removal(table), _request(_NEW_TABLE, {1: table, 2: flags}), *chain])
+
+
+def remove_guard() -> None:
+    """Remove the guard's table that has no owner."""
+    if _has_guard():
+        with _netlink() as kernel:
+            _commit(kernel, _removal(_GUARD))
+
+
+def _removal(table: bytes) -> list[Request]:
+    return [_request(kind, {1: table}) for kind in (_NEW_TABLE, _DELETE_TABLE)]
 
 
 def _has_guard() -> bool:
@@ -131,17 +171,31 @@ def _redirect_table(ports: Ports) -> Iterator[Request]:
     yield from _chain(_REDIRECT, b"queries\0", _BEFORE_DOCKERS_NAT, translations)
 
 
-def _guard_table(ports: Ports) -> Iterator[Request]:
-    accepted = [_match(_DESTINATION, socket.inet_aton(DOCKER[0]), differs=True)]
-    for protocol, port in zip(_PROTOCOLS, ports, strict=True):
-        accepted.append(_match(_PROTOCOL, bytes([protocol])) + _match(_DESTINATION_PORT, port.to_bytes(2)))
-    for length in _LABEL_LENGTHS:
-        label = _match((_TRANSPORT, _NAME_AT), bytes([length]))
-        end = _match((_TRANSPORT, _NAME_AT + 1 + length), b"\0")
-        accepted.append(_match(_PROTOCOL, bytes([socket.IPPROTO_UDP])) + label + end)
-    rules = [*(matches + _verdict(_ACCEPT) for matches in accepted), _verdict(_DROP)]
-    yield _request(_NEW_TABLE, {1: _GUARD})
-    yield from _chain(_GUARD, b"queries\0", _INPUT, rules)
+def _guard_rules(guard: GuardRules) -> Iterator[bytes]:
+    accept, drop = _verdict(_ACCEPT), _verdict(_DROP)
+    yield _match(_DESTINATION, socket.inet_aton(DOCKER[0]), differs=True) + accept
+    for protocol, port in zip(_PROTOCOLS, guard.ports, strict=True):
+        yield _match(_PROTOCOL, bytes([protocol])) + _match(_DESTINATION_PORT, port.to_bytes(2)) + accept
+    yield _match(_PROTOCOL, bytes([socket.IPPROTO_UDP]), differs=True) + drop
+    names = sorted(guard.names or (), key=lambda name: (len(name), name))[:_MOST_NAMES]
+    for length in _LABEL_LENGTHS if guard.names is None else sorted(set(map(len, names))):
+        has_length, end = _in_question(0, bytes([length])), 1 + length
+        other_type = (_match((_TRANSPORT, _NAME_AT + end + 1), type, differs=True) for type in _ADDRESS_TYPES)
+        yield has_length + b"".join(other_type) + drop
+        if guard.names is None:
+            yield has_length + _in_question(end, b"\0") + accept
+    for name in names:
+        # The last byte begins the type. Docker takes a question that ends before it for one of type 0.
+        yield _in_question(0, bytes([len(name)]) + name + b"\0\0") + accept
+    yield drop
+
+
+@lru_cache(maxsize=1024)
+def _in_question(offset: int, value: bytes) -> bytes:
+    parts = range(0, len(value), _REGISTER_BYTES)
+    return b"".join(
+        _match((_TRANSPORT, _NAME_AT + offset + at), value[at:][:_REGISTER_BYTES]) for at in parts
+    )
 
 
 # -- nftables' messages. The keys are the numbers of NFTA_TABLE_*, NFTA_CHAIN_*, NFTA_PAYLOAD_* and so on.

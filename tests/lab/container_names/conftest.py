@@ -75,9 +75,11 @@ class Stub:
     def waits_for(self, name: str, *values: str) -> None:
         wait_until(lambda: self(name) == set(values), f"{name} is {values}")
 
+    def nft(self, command: str) -> str:
+        return namespaces.output("nsenter", f"--net={self.namespace}", "nft", command)
+
     def tables(self) -> set[str]:
-        listed = namespaces.output("nsenter", f"--net={self.namespace}", "nft", "list", "tables")
-        return {word for word in listed.split() if word.startswith("plait")}
+        return {word for word in self.nft("list tables").split() if word.startswith("plait")}
 
 
 def exchange(opened: socket.socket, name: str, type: str = "A") -> set[str]:

@@ -6,7 +6,7 @@ import signal
 import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import dns.message
 import dns.reversename
@@ -15,6 +15,7 @@ from tests.lab.container_names.conftest import Stub, exchange
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import address, says, start
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
+from tests.lab.host_uplink.conftest import problems
 from tests.support.internet import Internet, upstream_of
 
 from plait.lab.engine import WITHOUT_BRIDGE, Engine
@@ -22,6 +23,8 @@ from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
+from plait.net import namespaces
+from plait.net.dns_redirect import redirect
 from plait.net.process_id import ProcessId
 
 TRANSPORTS = socket.SOCK_DGRAM, socket.SOCK_STREAM
@@ -113,6 +116,69 @@ def test_a_containers_own_server_gets_only_other_names(engines: Engines) -> None
             assert clients == {source}
 
 
+def assert_docker_answers_only(stub: Stub, neighbour: str, address: str, network: str) -> None:
+    """Any answer to the first queries would be read in the place of the neighbour's address."""
+    with stub.connect() as opened:
+        for question in ("v4-3.secret.example A", "secret A", f"{neighbour} TXT", f"client.{network} A"):
+            opened.send(dns.message.make_query(*question.split()).to_wire())
+        assert [exchange(opened, neighbour) for _ in range(100)] == [{address}] * 100
+
+
+@pytest.mark.slow
+def test_a_guard_follows_the_neighbours_and_outlasts_the_agent_and_the_resolver(
+    lab: Lab, engines: Engines
+) -> None:
+    h1, _ = shared(engines, "vault", "--internal")
+    start(h1, "vault", "client")
+    stub, name = Stub(h1, "client"), "a-later-neighbour-with-a-long-name"
+    wait_until(lambda: len(stub.tables()) == 3, "the guard is there")
+    tables, rules = stub.tables(), stub.nft("list table plait-dns-guard")
+    later = start(h1, "vault", name)
+    wait_until(lambda: stub.nft("list table plait-dns-guard") != rules, "the guard has the new name")
+    h1.host.kill_agent()
+    assert stub.tables() == tables
+    resolver_of(h1.host).signal(signal.SIGHUP)
+    lab.start_agents(docker=True, dns_upstreams=upstream_of(lab))
+    wait_until(lambda: len(stub.tables() ^ tables) == 2, "the next agent's table has replaced the former")
+    h1.host.kill_agent()
+    resolver_of(h1.host).signal(signal.SIGKILL)
+    wait_until(lambda: stub.tables() == {"plait-dns-guard"}, "no table has an owner")
+    assert_docker_answers_only(stub, name, later, "vault")
+    lab.start_agents(docker=True, dns_upstreams=upstream_of(lab))
+
+
+@pytest.mark.slow
+def test_a_resolver_that_hangs_is_reported_and_replaced(engines: Engines) -> None:
+    h1, h2 = shared(engines, "stuck")
+    far = start(h2, "stuck", "far")
+    start(h1, "stuck", "client")
+    (stub := Stub(h1, "client")).waits_for("far", far)
+    (resolver := resolver_of(h1.host)).signal(signal.SIGSTOP)
+    wait_until(
+        lambda: "resolver does not answer" in str(h1.host.ask("status")),
+        "it is reported",
+        timeout_s=60,
+        every_s=1,
+    )
+    assert resolver.wait_gone(60)
+    wait_until(lambda: "plait-dns" in stub.tables(), "the next resolver answers", timeout_s=60)
+    stub.waits_for("far", far)
+
+
+@pytest.mark.slow
+def test_a_refused_redirect_is_reported_and_repeated(engines: Engines) -> None:
+    h1, h2 = shared(engines, "taken")
+    far = start(h2, "taken", "far")
+    h1.docker("network", "create", "side")
+    start(h1, "side", "client")
+    stub, fault = Stub(h1, "client"), "DNS queries of container 'client' before Plait"
+    with closing(namespaces.inside(stub.namespace, redirect)):  # Another socket owns the table.
+        h1.docker("network", "connect", "taken", "client")
+        wait_until(lambda: fault in problems(h1.host), "the status names it", timeout_s=60)
+    stub.waits_for("far", far)
+    wait_until(lambda: fault not in problems(h1.host), "the fault ends", timeout_s=60)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("confined_by", ["internal", "domains"])
 def test_a_confined_container_gets_no_outside_name_even_without_the_resolver(
@@ -128,11 +194,12 @@ def test_a_confined_container_gets_no_outside_name_even_without_the_resolver(
         assert stub("v4-2.secret.example", "A", kind) == stub("secret", "A", kind) == {"NXDOMAIN"}
         assert stub(f"near.{confined_by}", "A", kind) == {near}
     wait_until(lambda: "plait-dns-guard" in stub.tables(), "the guard is there")
-    with resolver_dead(h1.host), stub.connect() as opened:
-        # Docker would answer the second name at once.
-        for name in ("v4-3.secret.example", f"client.{confined_by}"):
-            opened.send(dns.message.make_query(name, "A").to_wire())
-        assert [exchange(opened, "near") for _ in range(20)] == [{near}] * 20
+    stub.nft("delete table plait-dns-guard")  # As a container with NET_ADMIN can.
+    (owned,) = stub.tables() - {"plait-dns"}
+    with pytest.raises(namespaces.NamespaceUnusable, match="not permitted"):
+        stub.nft(f"delete table {owned}")
+    with resolver_dead(h1.host):
+        assert_docker_answers_only(stub, "near", near, confined_by)
     assert not [name for name in internet.asked if "secret" in name]
     wait_until(lambda: "plait-dns" in stub.tables(), "the next resolver answers")
     stub.waits_for("far", far)

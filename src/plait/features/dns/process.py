@@ -40,6 +40,7 @@ from plait.features.dns.resolver.protocol import (
     End,
     Hello,
     Message,
+    Ping,
     Reader,
     Report,
     ToAgent,
@@ -234,7 +235,7 @@ class AgentLink:
             server.close()
             self._disconnect()
 
-    def send(self, message: ToAgent) -> None:
+    def send(self, message: ToAgent | Ping) -> None:
         """Send the agent a message; drop it if the agent does not read."""
         if self._writer is not None and self._writer.transport.get_write_buffer_size() < _READ_BYTES:
             self._writer.write(encode(message))
@@ -275,10 +276,11 @@ class AgentLink:
         decoder = Reader()
         try:
             while data := await reader.read(_READ_BYTES):
-                for message in decoder.feed(data):
+                for message in (messages := decoder.feed(data)):
                     if self._writer is writer:
                         self._apply(message)
-                self._on_turn()
+                if messages != [Ping()]:
+                    self._on_turn()
                 await asyncio.sleep(0)
         except (OSError, asyncio.CancelledError):
             pass  # The agent has disconnected, or this process is exiting.
@@ -311,6 +313,8 @@ class AgentLink:
                 self._resolver.outside.opened(message)
             case Watch(is_on):
                 self._resolver.outside.watch(is_on=is_on)
+            case Ping():
+                self.send(message)
             case End():
                 self.end()
 

@@ -3,12 +3,13 @@
 agent         resolver              on a unix socket of the type SEQPACKET, in msgpack
           <-- list[Intercepted]     all that it has, at the start of a connection
 Intercepted -->                     with the descriptors of a `Redirect`: serve it; without: close it
+Guarded -->                         with the owner of a `Guard`: keep it open; without: close it
 """
 
 import asyncio
 import socket
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
@@ -36,6 +37,12 @@ class Intercepted(NamedTuple):
     ports: Ports
 
 
+class Guarded(msgspec.Struct, frozen=True):
+    """A sandbox whose guard is to outlast the agent."""
+
+    path: str
+
+
 class SandboxServers:
     """The servers of all sandboxes. `on_turn` is called after each turn, which may have caused output."""
 
@@ -48,13 +55,16 @@ class SandboxServers:
     def descriptors(self) -> list[tuple[Origin, list[int]]]:
         """Return the arguments of `add` for all sandboxes."""
         servers = self._servers.values()
-        return [(server.origin, [opened.fileno() for opened in server.sockets]) for server in servers]
+        return [
+            (server.origin, [opened.fileno() for opened in (*server.sockets, *server.guards)])
+            for server in servers
+        ]
 
-    def add(self, origin: Origin, descriptors: Iterable[int]) -> None:
-        sockets = Redirect(*map(inherited_socket, descriptors))
-        for opened in sockets:
-            opened.set_inheritable(False)
-        self._servers[origin.path] = _Server(origin, sockets, self._first, self._on_turn)
+    def add(self, origin: Origin, descriptors: Sequence[int]) -> None:
+        """Serve the descriptors of a `Redirect`, and keep that of a guard behind them."""
+        sockets, count = list(map(_received, descriptors)), len(Redirect._fields)
+        self._servers[origin.path] = _Server(origin, Redirect(*sockets[:count]), self._first, self._on_turn)
+        self._servers[origin.path].guards = sockets[count:]
 
     def ask_docker(self, asked: AskDocker) -> None:
         if (server := self._servers.get(asked.origin.path)) is not None:
@@ -76,10 +86,17 @@ class SandboxServers:
     def _receive(self, agent: socket.socket) -> None:
         try:
             data, descriptors, _, _ = socket.recv_fds(agent, _MESSAGE_BYTES, len(Redirect._fields))
-            origin = msgspec.msgpack.decode(data, type=Intercepted).origin
+            message = msgspec.msgpack.decode(data, type=Intercepted | Guarded)
         except (OSError, msgspec.DecodeError):
             self._disconnect()
             return
+        if isinstance(message, Guarded):
+            guards = list(map(_received, descriptors))
+            if (server := self._servers.get(message.path)) is not None:
+                guards, server.guards = server.guards, guards
+            _close_guards(guards)
+            return
+        origin = message.origin
         if (former := self._servers.pop(origin.path, None)) is not None:
             former.close()
         if len(descriptors) == len(Redirect._fields):
@@ -102,6 +119,7 @@ class _Server:
     ) -> None:
         self.origin = origin
         self.sockets = sockets
+        self.guards: list[socket.socket] = []
         self.relay = DockerRelay(sockets, self._relayed)
         self._first = first
         self._ask = partial(first.ask, origin)
@@ -111,6 +129,7 @@ class _Server:
 
     def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self.sockets.udp)
+        _close_guards(self.guards)
         self.relay.close()
         self._accepting.cancel()
         self._accepting.add_done_callback(lambda _: threading.Thread(target=self.sockets.close).start())
@@ -159,3 +178,14 @@ async def _accept(listener: socket.socket) -> tuple[socket.socket, tuple[str, in
             return await asyncio.get_running_loop().sock_accept(listener)
         except OSError:
             await asyncio.sleep(_PAUSE_S)  # This process has too many files for now.
+
+
+def _received(descriptor: int) -> socket.socket:
+    opened = inherited_socket(descriptor)
+    opened.set_inheritable(False)
+    return opened
+
+
+def _close_guards(guards: Iterable[socket.socket]) -> None:
+    for owner in guards:
+        threading.Thread(target=owner.close).start()  # The kernel blocks while it removes a table.

@@ -4,6 +4,7 @@ no resolver answers        --> start one
 one with deleted libraries --> it runs its program again, with the same sockets
 one of another version     --> end it, start one
 one of this version        --> send it all entries, then the changes
+one that stays silent      --> report it, kill it, start one
 the agent ends             --> the resolver goes on; the next agent finds it
 """
 
@@ -13,7 +14,6 @@ import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic
 
 import structlog
 
@@ -26,7 +26,7 @@ from plait.features.dns.hooks import NameHooks
 from plait.features.dns.interception import Interception
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
 from plait.features.dns.paths import handover_socket_of
-from plait.features.dns.resolver.entries import SANDBOX
+from plait.features.dns.resolver.entries import CONTAINER, SANDBOX
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
 from plait.features.dns.resolver.outside_answers import NameEvent, OpenAddresses
 from plait.features.dns.resolver.protocol import (
@@ -36,6 +36,7 @@ from plait.features.dns.resolver.protocol import (
     End,
     Hello,
     Message,
+    Ping,
     Reader,
     Report,
     Watch,
@@ -46,7 +47,7 @@ from plait.features.dns.resolver.resolver import Settings
 from plait.model.fault_kinds import DNS_CROWDED
 from plait.net import namespaces
 from plait.retry import Retry
-from plait.tasks import until_one_ends, wait_until
+from plait.tasks import next_tick, until_one_ends
 from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.names")
@@ -55,7 +56,10 @@ COMPONENT = "names"
 ANSWERS_WITHIN_S = 5.0
 _READ_BYTES = 1 << 16
 _CHECK_EVERY_S = 5.0
-"""Whether the namespace is still the one in which the resolver listens."""
+"""Whether the namespace is still the one in which the resolver listens, and the resolver answers."""
+_PINGED_AT, _REPORTED_AT, _KILLED_AT = 2, 3, 5
+"""Checks since the resolver's last message. A clock would blame it for a stall of the agent or the host."""
+_SILENT = "the running resolver does not answer"
 
 
 class ResolverSupervisor(CachePart):
@@ -91,6 +95,7 @@ class ResolverSupervisor(CachePart):
         self._interception = Interception(engine, handover_socket_of(socket), self._entries.sandboxes)
         self._writer: asyncio.StreamWriter | None = None
         """The connection to a resolver that has got all entries."""
+        self._silent_checks = 0
         self.report = Report()
         self.on_queries: Callable[[Mapping[int, int]], None] = lambda queries_per_s: None
         self._engine.faults.set_state(COMPONENT, STARTING)
@@ -114,6 +119,9 @@ class ResolverSupervisor(CachePart):
                 finally:
                     self._writer = None
                     writer.transport.abort()
+            if self._silent_checks >= _KILLED_AT:
+                self._silent_checks = 0
+                await end_process(self._socket, within_s=0)
             self._launcher.reap()
 
     async def catch_up(self) -> None:
@@ -137,7 +145,9 @@ class ResolverSupervisor(CachePart):
         Raises NoResolver, OSError, MalformedMessage.
         """
         decoder, self._asked = Reader(), asyncio.Queue()
+        self._silent_checks += 1
         hello = await _hello(reader, decoder)
+        self._silent_checks = 0
         if (reason := self._mismatch(hello)) is not None:
             log.info("another resolver is needed", reason=reason)
             writer.write(encode(End()))
@@ -145,18 +155,27 @@ class ResolverSupervisor(CachePart):
                 async with asyncio.timeout(ANSWERS_WITHIN_S):
                     await reader.read()
             raise NoResolver(reason)
-        writer.write(encode(Configure(self._settings())))
+        settings = self._settings()
+        writer.write(encode(Configure(settings)))
+        await until_one_ends(
+            self._serve(reader, writer, decoder, retry), self._check(writer, hello, settings)
+        )
+
+    async def _serve(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, decoder: Reader, retry: Retry
+    ) -> None:
         while self._entries.is_stale:
             self._entries.changes()
             await asyncio.sleep(0)
         for portion in whole(self._entries.everything()):
             writer.write(encode(portion))
             await writer.drain()
+            self._silent_checks = 0
         retry.succeeded()
         self._writer = writer
         self._engine.faults.set_state(COMPONENT, "ok")
         await until_one_ends(
-            self._send_changes(writer, hello),
+            self._send_changes(writer),
             self._receive(reader, decoder),
             self._answer_all(writer),
             self._interception.serve(),
@@ -176,8 +195,7 @@ class ResolverSupervisor(CachePart):
         except OSError:
             return None
 
-    async def _send_changes(self, writer: asyncio.StreamWriter, hello: Hello) -> None:
-        settings, next_check = self._settings(), monotonic() + _CHECK_EVERY_S
+    async def _send_changes(self, writer: asyncio.StreamWriter) -> None:
         is_watched = False
         while True:
             await self._engine.switch_idle()
@@ -185,14 +203,22 @@ class ResolverSupervisor(CachePart):
             if is_watched != (is_watched := self._hooks.is_watched):
                 writer.write(encode(Watch(is_watched)))
             await self._send_stale(writer)
-            await wait_until(self._wake, next_check)
-            if monotonic() < next_check:
-                continue
-            next_check = monotonic() + _CHECK_EVERY_S
+            await self._wake.wait()
+
+    async def _check(self, writer: asyncio.StreamWriter, hello: Hello, settings: Settings) -> None:
+        """Raise NoResolver once the resolver hangs, or is outdated."""
+        while True:
+            await next_tick(_CHECK_EVERY_S)
+            self._silent_checks += 1
+            if self._silent_checks == _PINGED_AT:
+                writer.write(encode(Ping()))
+            elif self._silent_checks == _REPORTED_AT:
+                self._engine.faults.set_state(COMPONENT, f"no resolver: {_SILENT}")
+            elif self._silent_checks >= _KILLED_AT:
+                raise NoResolver(_SILENT)
             if (reason := self._mismatch(hello)) is not None:
                 # Its sockets would keep the namespace and its veth half alive.
                 writer.write(encode(End()))
-                await writer.drain()
                 # The resolver ends the connection, which `_receive` notices before this is over.
                 await asyncio.sleep(ANSWERS_WITHIN_S)
                 raise NoResolver(reason)
@@ -203,7 +229,7 @@ class ResolverSupervisor(CachePart):
         while self._entries.is_stale:
             if changes := self._entries.changes():
                 writer.write(encode(Changes(tuple(changes))))
-                if any(change.kind == SANDBOX for change in changes):
+                if any(change.kind in (SANDBOX, CONTAINER) for change in changes):
                     self._interception.entries_changed()
                 await writer.drain()
             await asyncio.sleep(0)
@@ -227,6 +253,9 @@ class ResolverSupervisor(CachePart):
 
     async def _receive(self, reader: asyncio.StreamReader, decoder: Reader) -> None:
         while data := await reader.read(_READ_BYTES):
+            if self._silent_checks >= _REPORTED_AT:
+                self._engine.faults.set_state(COMPONENT, self.report.problem or "ok")
+            self._silent_checks = 0
             for message in decoder.feed(data):
                 self._note(message)
         raise NoResolver("it closed the connection")
@@ -263,5 +292,5 @@ async def _hello(reader: asyncio.StreamReader, decoder: Reader) -> Hello:
                     if isinstance(message, Hello):
                         return message
     except TimeoutError:
-        raise NoResolver("the running resolver does not answer") from None
+        raise NoResolver(_SILENT) from None
     raise NoResolver("it closed the connection")

@@ -121,6 +121,21 @@ def test_docker_gets_no_forbidden_name_that_it_could_send_past_the_port(
     assert list(map(Container(FRONT, BRIDGE, **settings).ask, names)) == answers.split()
 
 
+def test_an_uninspected_restricted_container_sends_docker_only_the_names_of_containers() -> None:
+    container = Container(is_restricted=True)
+    assert (container.ask("secret"), container.after(EARLY_PATIENCE_S)) == ("waits", "SERVFAIL")
+    assert (container.ask("wiki"), container.ask("wiki", "TXT")) == ("Docker", "SERVFAIL")
+
+
+def test_an_alias_on_this_host_wins_over_a_load_balancer_but_not_in_the_zone() -> None:
+    container = Container(FRONT)
+    balancer, backends = container.ask("shop"), container.ask("tasks.shop")
+    joined = (JoinedNetwork("d1", "shop_front", "web", ("shop",), ("10.0.0.7",)),)
+    container.resolver.apply([change("container", "c", ContainerDns("c", "new", joined))])
+    names = "shop", "shop.shop_front", "shop.plait.internal", "tasks.shop"
+    assert list(map(container.ask, names)) == ["10.0.0.7", "10.0.0.7", balancer, backends]
+
+
 def test_a_query_waits_for_the_inspection_of_its_container() -> None:
     container = Container()
     assert container.ask("www") == "waits"

@@ -4,6 +4,7 @@ The names are derived from all entries together (name_index.py): several endpoin
 client sees only those of its networks.
 """
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -11,7 +12,7 @@ import msgspec
 from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.domains import covering
 from plait.model.entities import OtherNames
-from plait.wire.dns import Labels, text_of
+from plait.wire.dns import Labels, labels_of, text_of
 
 
 class EntryKey(NamedTuple):
@@ -114,6 +115,20 @@ class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
         """Whether Docker could fetch forbidden names for it, past its ports. `default`: that of dockerd."""
         passes_port = (self.upstream or default) in (Upstream.PLAIT, Upstream.OWN)
         return (self.is_internal or self.is_restricted) and not passes_port
+
+    def names_for_docker(self, containers: Iterable[ContainerDns]) -> frozenset[bytes] | None:
+        """Return the single labels that pass its guard, because Docker answers them itself; None: any.
+
+        `containers` are this host's. Only Docker knows the names of a swarm, and whether an uninspected
+        container in an internal network has other networks, too.
+        """
+        if any(joined.is_of_swarm for joined in self.joined) or not (self.is_inspected or self.is_restricted):
+            return None
+        own = {joined.id for joined in self.joined}
+        ends = (joined for container in containers for joined in container.networks)
+        names = {name for joined in ends if joined.id in own or not own for name in joined.names}
+        names |= {alias for joined in self.joined for alias, target in joined.links if target in names}
+        return frozenset(labels[0] for labels in map(labels_of, names) if labels and len(labels) == 1)
 
 
 Entry = Client | NamedNetwork | NamedEndpoint | NamedService | ContainerDns | Sandbox

@@ -105,7 +105,7 @@ class FirstAnswers:
             return None
         if not scope.sandbox.is_inspected and isinstance(query := read_query(held.data), Query):
             found = scope.find(query.labels)
-            if not (isinstance(found, FoundName) and found.zone) and _passes_guard(scope, query):
+            if not (isinstance(found, FoundName) and found.zone) and scope.passes_guard(query):
                 return self._relay(scope, held, query, answer)
         self._resolver.counts.answered += 1
         return answer
@@ -120,7 +120,7 @@ class FirstAnswers:
         if restriction is not None and not sandbox.is_internal and restriction.allows(query.labels):
             return self._forward(scope, held, query, now)
         if scope.is_guarded:
-            if not scope.knows_all and _passes_guard(scope, query):
+            if not scope.knows_all and scope.passes_guard(query):
                 return self._relay(scope, held, query)
             # The name may be that of a container which has just started.
             if may_wait and self._has_new() and self._for_new.hold(held, now):
@@ -180,7 +180,3 @@ class FirstAnswers:
 def _origin(held: HeldQuery) -> Origin:
     assert held.origin is not None
     return held.origin
-
-
-def _passes_guard(scope: SandboxScope, query: Query) -> bool:
-    return not scope.is_guarded or len(query.labels) == 1

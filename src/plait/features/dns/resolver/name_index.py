@@ -250,6 +250,10 @@ class NameIndex:
         """Return the port numbers with a known client."""
         return set(self._shared)
 
+    def containers(self) -> Iterable[ContainerDns]:
+        """Return the inspected containers of this host."""
+        return (entry for entry in self._entries.values() if isinstance(entry, ContainerDns))
+
     def table(self, network: str) -> NameTable:
         """Return the names in a network of Plait's, or those of this host in one of Docker's."""
         return self._tables.get(network, _NO_NAMES)

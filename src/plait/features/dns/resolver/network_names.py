@@ -89,6 +89,9 @@ class NameTable:
             tuple(target for node in nodes for target in node.targets),
         )
 
+    def is_of_service(self, name: Labels) -> bool:
+        return any(key not in self._hosts for key in self._nodes.get(name, ()))
+
     def find_on_host(self, name: Labels) -> NameRecords | None:
         """Return the addresses for `NAME.HOST`: those of `tasks.NAME` on that host; None without any."""
 

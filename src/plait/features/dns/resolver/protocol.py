@@ -14,6 +14,7 @@
             <-- OpenAddresses   of an answer that a rule with a domain allows (`outside_answers.py`)
     OpenResult -->              after the switch has confirmed their flows
     Watch   -->                 whether the agent wants all `ResolvedName` and `RefusedName`
+    Ping    <->                 the resolver returns it, unless it hangs
     End     -->                 the host shuts down, or another resolver takes over
 
 Rule 1: entries take effect only when they are complete: until then a resolver goes on with the previous ones.
@@ -36,7 +37,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 8
+FORMAT = 9
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 
@@ -82,6 +83,10 @@ class End(msgspec.Struct, frozen=True, tag="end"):
     """The resolver is no longer needed."""
 
 
+class Ping(msgspec.Struct, frozen=True, tag="ping"):
+    """The agent's check that the resolver still works, and its answer."""
+
+
 class Watch(msgspec.Struct, frozen=True, tag="watch"):
     """Whether an observation runs. It ends with the connection."""
 
@@ -89,7 +94,7 @@ class Watch(msgspec.Struct, frozen=True, tag="watch"):
 
 
 ToAgent = Ask | OpenAddresses | NameEvent
-Message = Hello | Configure | Changes | Report | LookupResult | OpenResult | Watch | End | ToAgent
+Message = Hello | Configure | Changes | Report | LookupResult | OpenResult | Watch | Ping | End | ToAgent
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Message)

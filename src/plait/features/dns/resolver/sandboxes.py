@@ -5,17 +5,19 @@ names, and the networks in the container's order. Plait's further names come las
 Rule 2: as with Docker, the alias `www.example.com` hides neither `example.com` nor its own TXT records.
 Rule 3: Docker answers for other drivers' networks, which may change while no agent runs. Behind a guard it
 can't, so the names from the last inspection count.
+Rule 4: an alias of this host's containers wins over a load balancer of that name, which may lack their ports.
 Source: moby 20.10 to 29, libnetwork/sandbox.go (`ResolveName`) and resolver.go (`serveDNS`).
 """
 
 from collections.abc import Iterator
+from functools import cached_property
 from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.features.dns.resolver.answer_addresses import addresses_in
 from plait.features.dns.resolver.entries import Client, Sandbox
 from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameIndex, Scope, address_of
-from plait.features.dns.resolver.network_names import NOTHING, NameRecords
+from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords
 from plait.model.container_dns import JoinedNetwork, Upstream
 from plait.model.entities import OtherNames
 from plait.model.lookups import Question
@@ -79,6 +81,18 @@ class SandboxScope(Scope):
         """Whether a name may be that of a container which the agent has not inspected."""
         return not self.knows_all or len(name) == 1 or any(own != name for own, _ in self._readings(name))
 
+    def passes_guard(self, query: Query) -> bool:
+        """Whether Docker may get a query."""
+        if not self.is_guarded:
+            return True
+        if len(query.labels) != 1 or query.type not in (Type.A, Type.AAAA):
+            return False
+        return self._names_for_docker is None or query.labels[0] in self._names_for_docker
+
+    @cached_property
+    def _names_for_docker(self) -> frozenset[bytes] | None:
+        return self.sandbox.names_for_docker(self._index.containers())
+
     def is_one_network(self, *answers: bytes) -> bool:
         """Whether one of Plait's networks has all addresses of these answers."""
         packed = [ip_address(text).packed for answer in answers for text in addresses_in(answer).addresses]
@@ -93,8 +107,10 @@ class SandboxScope(Scope):
                 if labels_of(alias) == own
             ]
             for joined, wanted in (*linked, *((joined, own) for joined in networks)):
-                for id in (joined.network, joined.id):
-                    if (records := self._index.table(id).find(wanted)) is not None and records != NOTHING:
+                ours, local = self._index.table(joined.network), self._index.table(joined.id)
+                is_balanced = wanted[:1] != (TASKS,) and ours.is_of_service(wanted)
+                for table in (local, ours) if is_balanced else (ours, local):
+                    if (records := table.find(wanted)) is not None and records != NOTHING:
                         return joined, records
         return None
 
