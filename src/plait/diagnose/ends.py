@@ -3,6 +3,8 @@
 Rule 1: two containers talk in the networks that they share, or else in those that routers join. All other
 packets leave a container by its network with egress.
 Rule 2: where several pairs remain, a connection passes if it does between any, and notes name the others.
+Rule 3: an alias that several networks of a container of Docker's have leads into the one that DNS searches
+first (`frontends/docker/dns_servers.py`).
 """
 
 from collections import Counter, defaultdict
@@ -10,11 +12,12 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from plait.diagnose.question import AgentKnowledge, QuestionRecords
-from plait.diagnose.targets import Target, outside_name
+from plait.diagnose.targets import Target, docker_names, outside_name
 from plait.intent.errors import NotFound
 from plait.intent.lookup.containers import PortLookup
 from plait.model import spelling
-from plait.model.containers import Egress, container_key
+from plait.model.containers import Egress, by_container, container_key
+from plait.model.docker import is_of_docker
 from plait.model.entities import Port
 from plait.model.topology import span
 from plait.store.api import Store
@@ -61,6 +64,7 @@ class Ends:
         """
         senders = _ports_with_address(await self._lookup.ports(source), addresses[0])
         targets: dict[str, list[Target]] = {}
+        with_alias: set[str] = set()
         missing = None
         # All ports of a network resolve a name alike.
         for network, sender in {port.network: port for port in reversed(senders)}.items():
@@ -68,8 +72,13 @@ class Ends:
             try:
                 resolved = await records.resolve_target(self._project, sender, target)
                 targets[network] = await self._container_targets(target, resolved, addresses[1])
+                if resolved.is_by_dns and (owner := resolved.port or resolved.service):
+                    with_alias |= {network} & {owner.network}
             except NotFound as error:
                 missing = error
+        senders = [
+            port for own in by_container(senders) for port in await self._searched_first(own, with_alias)
+        ]
         candidates = [Pair(sender, end) for sender in senders for end in targets.get(sender.network, ())]
         if missing is not None and not candidates:
             if outside is not None and (name := await outside_name(self._store, self._project, target)):
@@ -107,6 +116,18 @@ class Ends:
             yield f"not from {sender.shown_name} in network {network!r}{to}, because {reason}"
         if more := len(self._pairs) - len(reasons):
             yield f"{more} more paths were not judged: name single containers"
+
+    async def _searched_first(self, ports: list[Port], networks: set[str]) -> list[Port]:
+        """Return a container's ports, or that of rule 3. `networks` (ids) have the alias."""
+        rivals = [port for port in ports if port.network in networks and is_of_docker(port)]
+        if len(rivals) < 2:
+            return ports
+        names, ranks = self._network_names | await docker_names(self._store, rivals[0]), {}
+        for port in rivals:
+            egress = await self._egress_of(port)
+            gateways = 0 if egress is Egress.INTERNAL else len(port.ips)
+            ranks[port.id] = egress, port.is_secondary, -gateways, names[port.network]
+        return [min(rivals, key=lambda port: ranks[port.id])]
 
     async def _container_targets(self, name: str, resolved: Target, address: str | None) -> list[Target]:
         if resolved.port is None:

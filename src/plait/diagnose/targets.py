@@ -2,7 +2,8 @@
 their names and ids; all other names resolve as they would at the sender's host.
 
 NAME, or NAME.NETWORK: an endpoint by its name, hostname or alias; a service by its name or alias
-tasks.SERVICE: the endpoints behind a service
+tasks.NAME: the endpoints behind a service, or else those with that name
+NAME.HOST.plait.internal: of those, the ones on a host
 
 All with the domain of a subnet, or our zone, behind it or not. The sender's network comes first, then those
 that are joined with it, of its project before others (`features/dns/resolver/name_index.py`).
@@ -10,7 +11,7 @@ that are joined with it, of its project before others (`features/dns/resolver/na
 For a client outside, a name means the address and port at which it reaches that port or service.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -27,6 +28,7 @@ from plait.intent.services.service_spec import TASKS
 from plait.model import domains as outside_names
 from plait.model.checks import Invalid
 from plait.model.containers import PORT
+from plait.model.docker import DockerNetwork, is_of_docker
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.flooding import is_switch_port
@@ -35,7 +37,7 @@ from plait.model.policy import Protocol
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import Store
-from plait.store.reads import read_all, readable
+from plait.store.reads import read_all, read_below, readable
 from plait.store.relations import ports_of_backends
 
 ZONE = "plait.internal"
@@ -46,6 +48,7 @@ class Target(msgspec.Struct, frozen=True):
 
     `note`: how the name was resolved, if it was not just a thing's own. `is_ambiguous`: a port and a service
     of the project, in two networks, have this name. `domain`: the outside name that `address` stands for.
+    `is_by_dns`: the name may mean another target in another network.
     """
 
     port: Port | None = None
@@ -54,6 +57,7 @@ class Target(msgspec.Struct, frozen=True):
     note: str = ""
     is_ambiguous: bool = False
     domain: str | None = None
+    is_by_dns: bool = False
 
 
 async def resolve(reading: ViewReader, store: Store, project: str, sender: Port, target: str) -> Target:
@@ -61,15 +65,16 @@ async def resolve(reading: ViewReader, store: Store, project: str, sender: Port,
     in_project = await find_in_project(store, project, target)
     if in_project is not None and not in_project.is_ambiguous:
         return in_project
-    resolved = await _resolve_dns_name(reading, store, sender, target) or in_project
-    if resolved is None:
+    if (resolved := await _resolve_dns_name(reading, store, sender, target)) is not None:
+        return msgspec.structs.replace(resolved, is_by_dns=True)
+    if in_project is None:
         raise NotFound(
             f"there is no port {target!r} in project {project!r}, no service, and no such name for port "
             f"{sender.name!r}",
             "'plait port list' and 'plait service list' show those that exist",
             SoughtName(target, [keys.name.prefix(kind.kind, project) for kind in (Port, Service)], project),
         )
-    return resolved
+    return in_project
 
 
 async def outside_name(store: Store, project: str, target: str) -> str | None:
@@ -124,7 +129,10 @@ async def _resolve_dns_name(reading: ViewReader, store: Store, sender: Port, tar
         key=lambda network: (network.id != sender.network, network.project != sender.project, network.id)
     )
     domains = {subnet.domain for subnet in stored.subnets.values() if subnet.domain is not None}
-    for name, within in _candidate_names(target.lower().rstrip("."), networks, {*domains, ZONE}):
+    in_docker = await docker_names(store, sender) if "." in target else {}
+    for name, within, host in _candidate_names(
+        target.lower().rstrip("."), networks, {*domains, ZONE}, in_docker
+    ):
         wanted = name.removeprefix(TASKS)
         # The nearest network that has the name counts; in one network no port and no service share one.
         nearest, service = next(
@@ -135,32 +143,46 @@ async def _resolve_dns_name(reading: ViewReader, store: Store, sender: Port, tar
             ),
             (len(within), ""),
         )
-        if wanted != name:
-            if service:
-                return await _first_task(reading, store, service, target)
-            continue
-        ports = await _ports_named(store, within[:nearest], name)
+        ports = await _ports_named(store, within[:nearest], wanted)
+        ports = [port for port in ports if _is_on(port, host)]
         if ports:
             return Target(
                 port=ports[0], note=_resolution_note(target, [ip for port in ports for ip in port.ips])
             )
+        if service and wanted != name:
+            return await _first_task(reading, store, service, target, host)
         record = await reading.service(service) if service else None
         if record is not None:
             return Target(service=record, note=_resolution_note(target, record.ips))
     return None
 
 
+async def docker_names(store: Store, port: Port) -> dict[str, str]:
+    """Return Docker's names of the adopted networks (by id) on the host of a container's port."""
+    if port.host is None or not is_of_docker(port):
+        return {}
+    dockers = await read_below(store, DockerNetwork, keys.docker.prefix(port.host))
+    return {docker.network: docker.bridge.name for docker in dockers if docker.bridge is not None}
+
+
+def _is_on(port: Port, host: str) -> bool:
+    return host in ("", (port.host or "").lower())
+
+
 def _candidate_names(
-    name: str, networks: Sequence[Network], domains: set[str]
-) -> Iterator[tuple[str, Sequence[Network]]]:
-    """The names that may be meant, and in which networks each."""
+    name: str, networks: Sequence[Network], domains: set[str], in_docker: Mapping[str, str]
+) -> Iterator[tuple[str, Sequence[Network], str]]:
+    """Yield the names that may be meant, each with its networks and its host ("": any)."""
     stripped = [name.removesuffix(f".{domain}") for domain in sorted(domains) if name.endswith(f".{domain}")]
     for candidate in (*stripped, name):
-        yield candidate, networks
+        yield candidate, networks, ""
         for network in networks:
-            within = candidate.removesuffix(f".{network.name.lower()}")
-            if within != candidate:
-                yield within, [network]
+            for suffix in dict.fromkeys((network.name, in_docker.get(network.id, network.name))):
+                if (within := candidate.removesuffix(f".{suffix.lower()}")) != candidate:
+                    yield within, [network], ""
+    first, _, host = name.removesuffix(f".{ZONE}").partition(".")
+    if host and name.endswith(f".{ZONE}"):
+        yield TASKS + first, networks, host
 
 
 async def _ports_named(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
@@ -181,13 +203,17 @@ async def _ports_named(store: Store, networks: Sequence[Network], name: str) -> 
     return []
 
 
-async def _first_task(reading: ViewReader, store: Store, service: str, target: str) -> Target | None:
+async def _first_task(
+    reading: ViewReader, store: Store, service: str, target: str, host: str
+) -> Target | None:
     """The first of the endpoints behind a service."""
     await reading.service(service)
     backends = [backend for backend in reading.stored.backends if backend.service == service]
     records = await read_all(store, ports_of_backends(backends))
-    ports = sorted(readable(Port, records), key=lambda port: port.name)
-    addresses = [ip for backend in backends if backend.port is None for ip in backend.ips]
+    ports = sorted(
+        (port for port in readable(Port, records) if _is_on(port, host)), key=lambda port: port.name
+    )
+    addresses = [ip for backend in backends if backend.port is None and not host for ip in backend.ips]
     note = _resolution_note(target, [*(ip for port in ports for ip in port.ips), *addresses])
     if ports:
         return Target(port=ports[0], note=note)

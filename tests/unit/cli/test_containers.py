@@ -36,7 +36,7 @@ def on_store(plait, work):
     return asyncio.run(run())
 
 
-def start(plait, name: str, workload: str, *networks: str, host: str = "h1") -> None:
+def start(plait, name: str, workload: str, *networks: str, host: str = "h1", sandbox: str = "") -> None:
     """Store a container's ports as its agent does: the first port gets the name, if that is free."""
     for network in networks:
         taken = ports(plait)
@@ -45,7 +45,7 @@ def start(plait, name: str, workload: str, *networks: str, host: str = "h1") -> 
             network=network,
             host=host,
             device=f"eth{len(taken)}",
-            namespace=f"/run/netns/{name}",
+            namespace=f"/run/netns/{sandbox or name}",
             aliases=(name, workload.rpartition("/")[2]),
             workload=workload,
         )
@@ -99,6 +99,20 @@ def test_questions_use_the_port_in_the_network_of_the_other_end(shop, api: str) 
     assert "shop-web-1 to shop-api-1" in shop.ok("trace", "shop/web", api).out
     assert {"shop-web-1", "shop-sql-1"} <= set(shop.ok("who", api, "-q").out.split())
     assert len(on_store(shop, lambda store: selector(store, "default", [api])).ports) == 2
+
+
+def test_why_resolves_an_alias_as_the_container_does(shop) -> None:
+    start(shop, "client", "shop/client", "inner", "web", sandbox="0123456789ab")
+    start(shop, "wiki-sql-1", "wiki/sql", "web", host="h2")
+    for name, receiver in (
+        ("sql", "wiki"),
+        ("tasks.sql", "wiki"),
+        ("sql.inner", "shop"),
+        ("sql.h1.plait.internal", "shop"),
+        ("sql.h2.plait.internal", "wiki"),
+    ):
+        assert ask(shop, f"why client {name}")["to"] == f"{receiver}-sql-1", name
+    assert "no such name" in shop("why", "client", "sql.h3.plait.internal").err
 
 
 def test_an_id_means_one_port(shop) -> None:
