@@ -228,7 +228,7 @@ uplink:
 	@[ -d .venv/testcontainers ] || .venv/bin/python -m pip install -q --target .venv/testcontainers testcontainers
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) TESTCONTAINERS_PATH=$(CURDIR)/.venv/testcontainers \
 		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
-		$(if $(KERNEL),scripts/kernel,$(PYTEST) -n 0) --slow tests/lab/host_uplink $(PYTEST_ARGS)
+		$(if $(KERNEL),scripts/kernel,$(PYTEST) -n 0) --slow tests/lab/host_uplink tests/lab/adoption/test_tools.py $(PYTEST_ARGS)
 
 # Test service chains with Suricata and the OpenFlow controller Faucet.
 chains:

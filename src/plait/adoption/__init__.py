@@ -38,21 +38,41 @@ async def adopted(socket: str) -> dict[str, Adoption]:
     return (await host_state(socket)).adoptions
 
 
-async def plan_adoption(socket: str, store: Store, selection: Selection, *, renumber: bool = False) -> Plan:
-    """Plan to adopt networks of this host. With `renumber` they get new subnets."""
-    planner = Planner(await read_server(socket), await read_cluster(store), renumber=renumber)
+async def plan_adoption(
+    socket: str,
+    store: Store,
+    selection: Selection,
+    *,
+    renumber: bool = False,
+    docker_gateway: bool = False,
+    allows_egress: bool = False,
+) -> Plan:
+    """Plan to adopt networks of this host. With `renumber` they get new subnets.
+
+    `docker_gateway`: they get `plait.gateway=docker`. `allows_egress`: also where a bridge has none.
+    """
+    planner = Planner(
+        await read_server(socket), await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway
+    )
     planner.adopt(selection)
-    return firewall.checked(planner.plan, planner.server)
+    return firewall.checked(planner.plan, planner.server, allows_egress=allows_egress)
 
 
 async def plan_join(
-    socket: str, store: Store, host: str, selection: Selection, *, renumber: bool = False
+    socket: str,
+    store: Store,
+    host: str,
+    selection: Selection,
+    *,
+    renumber: bool = False,
+    docker_gateway: bool = False,
+    allows_egress: bool = False,
 ) -> Plan:
     """Plan to join another host's adopted networks. With `renumber`, clashing local ones get new subnets."""
     server = await read_server(socket, with_defaults=True)
-    planner = Planner(server, await read_cluster(store), renumber=renumber)
+    planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
     planner.join(host, selection)
-    return firewall.checked(planner.plan, server)
+    return firewall.checked(planner.plan, server, allows_egress=allows_egress)
 
 
 async def plan_project(

@@ -100,6 +100,10 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
         yield f"option {option} of {subject} has no effect any more, because Plait makes no Linux bridge"
     for label in filter(options.may_filter, wanted.labels):
         yield Invalid(f"label {label!r} of {subject} would cut its containers off", "make it an option")
+    if requested.has_docker_gateway:
+        yield f"security groups will not see the traffic of {subject} with the outside"
+        if wanted.has_ipv6:
+            yield f"{subject} loses its egress by IPv6, unless {GATEWAY_BRIDGE} has IPv6"
     if wanted.is_internal and server.members(wanted.name):
         yield f"containers can no longer connect to this host through the internal {subject}"
     for pool in wanted.pools:

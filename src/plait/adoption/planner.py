@@ -1,7 +1,7 @@
 """The steps for a selection of networks. Pure.
 
 Rule 1: networks of two hosts become one only by consent, never by their names alone.
-Rule 2: no two networks of this host overlap afterwards.
+Rule 2: no two networks of this host overlap afterwards, but for a moved project's and another one's bridge.
 """
 
 import random
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from plait.adoption import checks, shown_ports
 from plait.adoption.facts import Cluster, ClusterNetwork, Selection, Server
-from plait.adoption.plan import Action, Plan, Step
+from plait.adoption.plan import Action, Finding, Plan, Step
 from plait.frontends.docker.adoption.records import Adoption, Swap
 from plait.frontends.engines import options
 from plait.frontends.engines.provisioning import choose_prefix
@@ -30,17 +30,23 @@ _OWNERSHIP = (COMPOSE_PROJECT, "com.docker.compose.config-hash")
 _IP_VERSIONS = ("com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6")
 _DEFAULT_ROUTE_BITS = 7
 """A shorter prefix is a part of a default route, such as a VPN's 0.0.0.0/1."""
-_PROJECT = "plait.project"
+_PROJECT, _GATEWAY = "plait.project", "plait.gateway"
 
 
 class Planner:
     """Adds steps to `plan`. Methods raise Invalid only for a selection that names nothing."""
 
-    def __init__(self, server: Server, cluster: Cluster, *, renumber: bool = False) -> None:
+    def __init__(
+        self, server: Server, cluster: Cluster, *, renumber: bool = False, docker_gateway: bool = False
+    ) -> None:
         self.server = server
         self.plan = Plan(has_host_uplink=cluster.has_host_uplink)
         self._cluster = cluster
         self._renumber = renumber
+        self._docker_gateway = docker_gateway
+        self._selected: list[str] = []
+        self._moved: str | None = None
+        """The project of `provide`. Its move only warns of losses that open nothing."""
         self._chance = random.Random(server.host)
         """A dry run names the same subnets as the real one, so that a firewall can be prepared."""
         self._after = {name: adoption.wanted for name, adoption in server.adoptions.items()}
@@ -53,7 +59,8 @@ class Planner:
         """Adopt networks of this host, and join none to another host's."""
         server = self.server
         projects = {name: server.projects(name) for name in (*server.networks, *server.adoptions)}
-        for name in selection.among(projects, "Docker has no network"):
+        self._selected = selection.among(projects, "Docker has no network")
+        for name in self._selected:
             if not selection.names and self._stays(name):
                 continue
             with self._noting(name):
@@ -71,13 +78,15 @@ class Planner:
             remedy = f"choose from {', '.join(hosts)}" if hosts else "run 'plait docker adopt' there first"
             raise Invalid(f"{host!r} is no other host with an adopted network", remedy)
         projects = {name: shared.projects for name, shared in offered.items()}
-        for name in selection.among(projects, f"{host} has adopted no network"):
+        self._selected = selection.among(projects, f"{host} has adopted no network")
+        for name in self._selected:
             with self._noting(name):
                 if self._own_network(name) is not offered[name] or not self._is_adopted(name):
                     self._join(self._bridge(name, offered[name].bridges[host]), offered[name])
 
     def provide(self, project: str, networks: Mapping[str, NetworkDefinition | None]) -> None:
         """Give a Compose project its networks; None stands for an external one."""
+        self._moved = project
         found = {name: self._of_project(project, name, defined) for name, defined in networks.items()}
         # Joins come first, because they may renumber the others.
         for name in sorted(networks, key=lambda name: (found[name] is None, name)):
@@ -132,8 +141,16 @@ class Planner:
         adoption, present = self.server.adoptions.get(name), self.server.networks.get(name)
         if adoption is None or adoption.swap or present is None or present.definition.driver != DRIVER:
             return False
+        if self._docker_gateway and not (adoption.wanted.is_internal or self._had_docker_gateway(name)):
+            raise Invalid(
+                "it is adopted without --docker-gateway", f"run 'plait docker adopt --undo {name}' first"
+            )
         self.plan.networks[name] = adoption.wanted.options[options.NETWORK]
         return True
+
+    def _had_docker_gateway(self, name: str) -> bool:
+        adoption = self.server.adoptions.get(name)
+        return adoption is not None and adoption.wanted.options.get(_GATEWAY) == "docker"
 
     def _own_network(self, name: str) -> ClusterNetwork | None:
         """Return the network in Plait that a network of this host stands for, or stood for."""
@@ -245,6 +262,10 @@ class Planner:
             other, present = self._after[name], self.server.networks.get(name)
             problem = f"it overlaps this host's network {name!r} ({', '.join(other.prefixes)})"
             is_adopted = other.driver == DRIVER and name in self.server.adoptions
+            if not self._renumber and self._is_unrelated_bridge(name):
+                clash = f"network {wanted.name!r} overlaps {name!r}, so the host won't reach its containers"
+                self.plan.note([Message(clash, f"--renumber gives {name!r} a new subnet")])
+                continue
             if not is_adopted and (present is None or other.driver != BRIDGE or checks.foreign_kind(present)):
                 raise Invalid(problem, remedy)
             if not self._renumber:
@@ -254,6 +275,11 @@ class Planner:
             else:
                 bridge = self._renumbered(other)
                 self._add("renumber", Adoption(bridge=bridge, wanted=bridge))
+
+    def _is_unrelated_bridge(self, name: str) -> bool:
+        """Whether a project is moved, and no container of it needs this network."""
+        is_bridge = name in self.server.networks and self._after[name].driver == BRIDGE
+        return is_bridge and self._moved is not None and self._moved not in self.server.projects(name)
 
     def _add(self, action: Action, adoption: Adoption) -> None:
         name = adoption.name
@@ -268,13 +294,17 @@ class Planner:
         if adoption.is_on_plait:
             self.plan.networks[name] = adoption.wanted.options[options.NETWORK]
             self.plan.note(checks.of_driver(self.server, self._cluster, adoption))
-            self.plan.note(shown_ports.findings(self.server, adoption.wanted))
+            unshown = shown_ports.findings(self.server, adoption.wanted)
+            self.plan.note(unshown if self._moved is None else map(_as_warning, unshown))
 
     # -- definitions
 
     def _on_plait(self, bridge: NetworkDefinition, name: str) -> NetworkDefinition:
         """Return the network that behaves as a bridge does. Raises Invalid for an option that it can't."""
         given = _given(bridge) | {options.NETWORK: name}
+        is_asked = self._docker_gateway and bridge.name in self._selected
+        if (is_asked or self._had_docker_gateway(bridge.name)) and not bridge.is_internal:
+            given[_GATEWAY] = "docker"
         requested = options.read(given)
         if not (bridge.is_internal or requested.external or requested.has_docker_gateway):
             if bridge.name in self._after and self._cluster.has_host_uplink:
@@ -365,6 +395,10 @@ def _present(server: Server, name: str) -> Adoption | None:
     if present is None:
         return None
     return Adoption(bridge=replace(present.definition, driver=BRIDGE), wanted=present.definition)
+
+
+def _as_warning(finding: Finding) -> str:
+    return Message.quoting(finding) if isinstance(finding, Invalid) else finding
 
 
 def _step(server: Server, action: Action, adoption: Adoption) -> Step:

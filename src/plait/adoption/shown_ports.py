@@ -31,7 +31,7 @@ def findings(server: Server, network: NetworkDefinition) -> Iterator[Finding]:
     for container in members:
         if any(not number.isdecimal() or not int(number) for _, _, number in bindings(container)):
             problem = f"'docker port' will not show the random host ports of container {container.name!r}"
-            yield Message(problem, "'plait published list' does")
+            yield Message(problem, "'plait published list' does, or adopt it with --docker-gateway")
     for reader in server.containers if members else ():
         if _is_traefik(reader):
             for container in members:

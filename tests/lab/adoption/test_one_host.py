@@ -1,5 +1,7 @@
 """Adopting a running server, staying adopted, and the way back."""
 
+import re
+
 import pytest
 from tests.lab.adoption.server import Server
 from tests.lab.host_uplink.judge import _get_all
@@ -156,7 +158,7 @@ def test_the_range_and_the_subnets_stay_reserved(h1: Server):
     subnets = "--subnet=10.7.0.0/24", "--ip-range=10.7.0.128/25", "--ipv6", "--subnet=fd00:7::/64"
     h1.network("web", *subnets)
     h1.run("fixed", "web", "--ip=10.7.0.2")
-    h1.adopt("web")
+    h1.adopt("web", "--allow-egress")
     h1.run("new", "web")
     assert int(h1.address("new", "web").rpartition(".")[2]) >= 128
     with pytest.raises(CommandError, match="overlaps"):
@@ -172,3 +174,55 @@ def test_ports_stay_closed_for_ipv6_if_docker_has_no_proxy(h1: Server):
     assert not traffic["far by IPv6 reaches port 8080"]
     h1.adopt("web")
     h1.assert_traffic(traffic)
+
+
+@pytest.mark.slow
+def test_no_network_gains_egress_unasked_if_docker_has_no_rules(h1: Server):
+    h1.configure({"iptables": False})
+    host, names = h1.engine.host, ("closed", "by-iptables", "by-nft")
+    for number, name in enumerate(names):
+        h1.network(name, f"--subnet=10.61.{number}.0/24")
+    h1.run("app", "closed", "-p8080:80")
+    traffic = h1.traffic()
+    assert (traffic["app leaves"], traffic["far reaches port 8080"]) == (None, True)
+    (rule,) = re.findall(r"'(iptables .*?)'", h1.adopt("closed", status=1))
+    nat = "iptables -t nat -I POSTROUTING -s 10.61.1.0/24 ! -o docker0 -j MASQUERADE"
+    chain = "type nat hook postrouting priority 100; ip saddr 10.61.2.0/24 counter masquerade random;"
+    host.run("sh", "-ec", f"{nat}; nft 'table ip own {{ chain out {{ {chain} }}; }}'")
+    try:
+        assert re.findall(r"'(\S+)' would gain egress", h1.adopt("--all", status=1)) == ["closed"]
+        h1.adopt("--all", "--allow-egress", "--dry-run")
+        host.run(*rule.split())
+        assert "warning" not in h1.adopt("closed")
+        h1.assert_traffic(traffic)
+    finally:
+        host.run("sh", "-c", f"{nat}; {rule}; nft delete table ip own".replace(" -I ", " -D "))
+
+
+@pytest.mark.slow
+def test_a_bridge_and_an_adopted_network_are_renumbered(h1: Server):
+    h1.network("web")
+    h1.run("app", "web", "-p8080:80")
+    h1.run("db", "web")
+    process = h1.settings()["app"]
+    for _ in range(2):
+        subnets = h1.subnets("web")
+        assert "containers get new addresses" in h1.adopt("web", "--renumber")
+        assert h1.subnets("web") != subnets
+        assert (h1.drivers(), [*h1.in_plait()], h1.settings()["app"]) == ({"web": "plait"}, ["web"], process)
+        traffic = h1.traffic()
+        assert traffic["app finds db (A)"] == [h1.address("db", "web")]
+        assert all(
+            map(traffic.get, ("app leaves", "far reaches port 8080", "app reaches IPAddress of db in web"))
+        )
+
+
+@pytest.mark.slow
+def test_ipv6_stays_closed_if_docker_has_neither_rules_nor_a_proxy_for_it(h1: Server):
+    h1.configure({"ip6tables": False}, "--userland-proxy=false")
+    h1.network("web", "--ipv6", "--subnet=fd00:61::/64")
+    h1.run("app", "web", "-p8080:80")
+    assert not h1.traffic()["far by IPv6 reaches port 8080"]
+    output = h1.adopt("web", status=1)
+    for text in ("would gain egress by IPv6", "8080/tcp would open for IPv6", "2 obstacles"):
+        assert text in output

@@ -3,12 +3,15 @@
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 from tests.lab.adoption.server import Server
+from tests.lab.host_uplink.test_programs import _TESTCONTAINERS, TESTCONTAINERS
 
 from plait.lab.engine import COMPOSE
 from plait.lab.errors import CommandError
+from plait.lab.image import PAGE
 
 pytestmark = pytest.mark.slow
 
@@ -62,3 +65,33 @@ def test_no_way_to_call_compose_returns_to_a_bridge(h1: Server, tmp_path):
     with pytest.raises(CommandError, match="already exists"):
         h1.network("blog_default")
     assert_is_on_plait("Kamal")
+
+
+def test_with_dockers_gateway_compose_shows_the_ports(h1: Server, tmp_path):
+    file = h1.project(
+        tmp_path / "blog", {"app": {"ports": ["8080:80"]}, "db": {"ports": ["127.0.0.1:5432:80"]}}
+    )
+    h1.network("local", "--opt=com.docker.network.bridge.host_binding_ipv4=127.0.0.1")
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    assert "'local' can't be adopted" in h1.adopt("--all", "--docker-gateway", status=1)
+    rule = "DOCKER-USER", "-s", *h1.subnets("blog_default"), "-j", "DROP"
+    h1.engine.host.run("iptables", "-I", *rule)
+    try:
+        assert "would miss network" in h1.adopt("blog_default", "--docker-gateway", status=1)
+    finally:
+        h1.engine.host.run("iptables", "-D", *rule)
+    assert "security groups will not see" in h1.adopt("--project-name=blog", "--docker-gateway")
+    assert (h1.drivers()["blog_default"], h1.settings()) == ("plait", settings)
+    assert h1.engine.compose(file, "port", "db", "80").strip() == "127.0.0.1:5432"
+    h1.assert_traffic(traffic)
+    h1.adopt("--undo", "--all")
+    assert (h1.settings(), h1.bridges()) == (settings, bridges)
+
+
+@pytest.mark.skipif(TESTCONTAINERS is None, reason="Testcontainers is not unpacked: see `make uplink`")
+def test_with_dockers_gateway_testcontainers_finds_its_port(h1: Server):
+    h1.network("web")
+    h1.adopt("web", "--docker-gateway")
+    own = "TESTCONTAINERS_RYUK_DISABLED=true", "TESTCONTAINERS_CONNECTION_MODE=docker_host"
+    variables = f"PYTHONPATH={TESTCONTAINERS}", *own, *map("=".join, h1.engine.env.items())
+    assert h1.engine.host.run("env", *variables, sys.executable, "-c", _TESTCONTAINERS) == PAGE.decode()

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab.adoption.server import Server
+from tests.lab.reference.folders import Folder
 
 from plait.lab.waiting import wait_until
 
@@ -74,3 +75,13 @@ def test_two_hosts_create_the_network_of_a_new_project_at_once(h1: Server, h2: S
     h1.run("db", "shop_default")
     h2.run("app", "shop_default")
     assert_reaches(h2, "app", h1.address("db", "shop_default"))
+
+
+def test_a_move_keeps_the_networks_of_two_projects_apart_and_warns(h1: Server, h2: Server, tmp_path):
+    folders = Folder(h1.engine, tmp_path / "h1/a"), Folder(h2.engine, tmp_path / "h2/b")
+    for server, folder in zip((h1, h2), folders, strict=True):
+        server.project(folder.path, {f"of-{folder.path.name}": {}}, {"default": {"name": "backend"}})
+    assert ["separate from 'backend' of h1" in folder.move() for folder in folders] == [False, True]
+    assert h1.in_plait().keys() == {"backend", "backend-h2"}
+    for folder in folders:
+        folder.move("--undo")

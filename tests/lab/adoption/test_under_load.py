@@ -138,3 +138,22 @@ def test_open_connections_survive_as_the_guide_says(h1: Server):
         alive = dict(zip(pairs, pool.map(lambda pair: carries(*pair), pairs.values()), strict=True))
     ended = {key for key, is_alive in alive.items() if not is_alive}
     assert ended <= {("to a published port", "busy"), ("by loopback", "idle"), ("by loopback", "busy")}
+
+
+def test_a_network_of_twenty_containers_is_adopted_with_few_commits(h1: Server):
+    # The addresses are not the lowest ones, as after many deployments.
+    h1.network("proxy", "--subnet=172.30.0.0/16", *(f"--aux-address=a{n}=172.30.0.{n}" for n in range(2, 40)))
+    names = [f"app{number}" for number in range(20)]
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda name: h1.run(name, "proxy"), names))
+    names.sort(key=lambda name: socket.inet_aton(h1.address(name, "proxy")))
+    first, last = h1.engine.namespaces()[names[0]], h1.address(names[-1], "proxy")
+    settings, commits = h1.settings(), []
+    for options in ((), ("--undo",)):
+        before = h1.lab.frontend.run(lambda intent: intent.store.get(["none"])).revision
+        with load({"from the first container to the last": partial(answers, first, last)}):
+            h1.plait("docker", "adopt", "proxy", *options)
+        commits.append(h1.lab.frontend.run(lambda intent: intent.store.get(["none"])).revision - before)
+        print(f"{commits[-1]} commits")
+        assert h1.settings() == settings
+    assert commits[0] < 1.5 * len(names)

@@ -122,3 +122,10 @@ def test_a_high_address_reserves_no_gaps():
     assert not with_gaps(
         AddressPool("fd00::/64"), [Member(id="a", name="a", addresses=("fd00::f:0:0:1",))]
     ).reserved
+
+
+def test_a_move_joins_beside_another_projects_bridge_with_a_warning():
+    planning = planner([bridge("wiki", project="b")], [bridge("web", project="a")])
+    planning.provide("a", {"web": bridge("web", "", "a")})
+    assert ([step.action for step in planning.plan.steps], planning.plan.obstacles) == (["join"], [])
+    assert "overlaps 'wiki'" in planning.plan.warnings[0]

@@ -31,6 +31,12 @@ _COLUMNS = ("name", "action", "network", "subnets", "containers")
     is_flag=True,
     help="Give the networks new subnets. With --from: those of this host that overlap them.",
 )
+@click.option(
+    "--docker-gateway",
+    is_flag=True,
+    help="Let Docker publish and show the ports. Security groups then miss traffic with the outside.",
+)
+@click.option("--allow-egress", "allows_egress", is_flag=True, help="Accept egress that a bridge lacks.")
 @click.option("--undo", is_flag=True, help="Restore Docker's bridges.")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
 def adopt(
@@ -41,6 +47,8 @@ def adopt(
     excepted: tuple[str, ...],
     host: str | None,
     renumber: bool,
+    docker_gateway: bool,
+    allows_egress: bool,
     undo: bool,
     is_dry: bool,
 ) -> None:
@@ -61,14 +69,18 @@ def adopt(
         raise click.UsageError("give exactly one of NETWORKS, --project-name and --all")
     if undo and (host is not None or renumber):
         raise click.UsageError("--undo takes neither --from nor --renumber: leave them out")
+    if undo and (docker_gateway or allows_egress):
+        raise click.UsageError("--undo takes neither --docker-gateway nor --allow-egress: leave them out")
+    flags = {"renumber": renumber, "docker_gateway": docker_gateway, "allows_egress": allows_egress}
     socket, chosen = session.agent_socket, adoption.Selection(networks, project_name, excepted)
     if undo:
         plan = session.wait(adoption.plan_undo(socket, chosen))
     elif host is None:
-        plan = session.run(lambda to: adoption.plan_adoption(socket, to.store, chosen, renumber=renumber))
+        plan = session.run(lambda to: adoption.plan_adoption(socket, to.store, chosen, **flags))
     else:
-        plan = session.run(lambda to: adoption.plan_join(socket, to.store, host, chosen, renumber=renumber))
-    if not plan.has_host_uplink and not all(step.adoption.wanted.is_internal for step in plan.steps):
+        plan = session.run(lambda to: adoption.plan_join(socket, to.store, host, chosen, **flags))
+    needs_uplink = not docker_gateway and not all(step.adoption.wanted.is_internal for step in plan.steps)
+    if needs_uplink and not plan.has_host_uplink:
         problem = "containers would lose their egress and their published ports"
         plan.note([Invalid(problem, "run 'plait host-uplink enable' first")])
     for warning in plan.warnings:

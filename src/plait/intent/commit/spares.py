@@ -7,11 +7,11 @@ Only its host knows whether a container has a spare address by now. So a client 
 it, and waits until the host has returned it. Only the deletion of the host or the subnet takes one away.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import Delete, KeyAt, Put, Store
+from plait.store.api import ABSENT, Delete, KeyAt, Put, Store
 from plait.store.reads import Items, portions, read_all
 
 RECALLED = b""
@@ -43,6 +43,17 @@ def claim_key(spare: str) -> str:
 def spares_among(claims: Items) -> dict[str, str]:
     """Return the keys of those claims that are spare addresses, each with its `spare_key`."""
     return {key: spare_key(host, key) for key, item in claims.items() if (host := holder(item.value))}
+
+
+async def claim(store: Store, host: str, network: str, claims: Sequence[str]) -> None:
+    """Try to make the free ones of these addresses (keys of claims) in a network a host's spare addresses."""
+    for portion in portions(claims, _TOGETHER):
+        taken = (await store.get(portion)).items
+        if free := [key for key in portion if key not in taken]:
+            listed = (Put(spare_key(host, key), network.encode()) for key in free)
+            await store.commit(
+                [KeyAt(key, ABSENT) for key in free], [*(Put(key, owner(host)) for key in free), *listed]
+            )
 
 
 async def recall(store: Store, claims: Iterable[str]) -> bool:

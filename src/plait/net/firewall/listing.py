@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Literal
 
 from plait.net.namespaces import NamespaceUnusable, output
 
@@ -13,7 +14,7 @@ NFT = "nft"
 _IPTABLES = {4: "iptables", 6: "ip6tables"}
 _LEGACY_TABLES = {4: "ip_tables_names", 6: "ip6_tables_names"}
 _FAMILIES = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
-_HOOK = re.compile(r"type filter hook (\w+)")
+_Kind = Literal["filter", "nat"]
 _LIST = NFT, "--terse", "--stateless", "--handle", "list", "ruleset"
 _UNTYPED = re.compile(r"0x([0-9a-f]{1,8}) \[invalid type\]")
 """nft 1.0 lists a connection's port like this in a set, or behind a set of protocols."""
@@ -72,6 +73,17 @@ def read() -> list[Table]:
     return [*shared, *legacy, *_read_nft(but=shared)]
 
 
+def read_nat() -> list[Table]:
+    """Return the readable tables but Plait's own, with the hooks of their NAT chains. Blocks."""
+    tables: list[Table] = []
+    for tool in (_tool(version, backend) for version in _IPTABLES for backend in ("nft", "legacy")):
+        with suppress(NamespaceUnusable, UnicodeDecodeError):
+            tables += of_iptables(tool, output(f"{tool}-save"), "nat")
+    with suppress(NamespaceUnusable, UnicodeDecodeError):
+        tables += (table for table in of_nft(output(*_LIST), "nat") if not _OWN.match(table.name))
+    return tables
+
+
 def _tool(version: int, backend: str) -> str:
     """Return the name of iptables for a backend: the plain one, if that is its alternative."""
     plain = _IPTABLES[version]
@@ -111,13 +123,14 @@ def _read_nft(*, but: list[Table]) -> Iterator[Table]:
             yield table
 
 
-def of_iptables(tool: str, listing: str) -> Iterator[Table]:
-    """Yield the tables that filter, from the output of `tool`-save."""
+def of_iptables(tool: str, listing: str, kind: _Kind = "filter") -> Iterator[Table]:
+    """Yield the tables that filter or translate, from the output of `tool`-save."""
     table = None
     for line in listing.splitlines():
         first, *words = line.split() or [""]
         if first.startswith("*"):
-            table = None if first == "*nat" else Table(tool, first[1:], (6 if "6" in tool else 4,))
+            is_wanted = (first == "*nat") == (kind == "nat")
+            table = Table(tool, first[1:], (6 if "6" in tool else 4,)) if is_wanted else None
         elif table is None:
             continue
         elif first == "COMMIT":
@@ -129,7 +142,7 @@ def of_iptables(tool: str, listing: str) -> Iterator[Table]:
             table.chains[words[0]].rules.append(line)
 
 
-def of_nft(listing: str) -> list[Table]:
+def of_nft(listing: str, kind: _Kind = "filter") -> list[Table]:
     """Return the tables for IP that are in force, from the output of `nft list ruleset`."""
     tables: list[Table] = []
     inside: list[Chain] = []
@@ -147,7 +160,7 @@ def of_nft(listing: str) -> list[Table]:
                 if inside:
                     inside[-1].handles[-1] = handle
             case ["type", *_] if inside:
-                inside[-1].hook = hook[1] if (hook := _HOOK.match(line)) else ""
+                inside[-1].hook = hook[1] if (hook := re.match(rf"type {kind} hook (\w+)", line)) else ""
                 inside[-1].default_drop = line if "policy drop" in line else ""
             case [first, *_] if inside and first != "comment":
                 chain = inside[-1]

@@ -7,6 +7,7 @@ judgements have the same open conditions, such as ports and clients, which are t
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import product
 from typing import NamedTuple
 
@@ -14,22 +15,30 @@ from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
 from plait.net.firewall.closures import TRANSLATED
 from plait.net.firewall.docker_user import CHAIN
-from plait.net.firewall.forward_rules import behind_docker, without_docker
+from plait.net.firewall.forward_rules import behind_docker, egress, without_docker
 from plait.net.firewall.listing import Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, Packet, Unnamed
 from plait.net.firewall.rules import Conditions, Decision, decisions, estimate, first
 
 _OF_PLAIT = re.compile(rf'(-[io]|[io]ifname) "?{DEVICE}|.*{re.escape(LINK_LOCAL_V4)}')
 """The conditions that no other machine meets: Plait's link as the other end, and its resolver."""
+_TRANSLATION = re.compile(
+    r"(?<!\S)(?:(-j )(?:MASQUERADE|SNAT)|masquerade|snat (?:ip6? )?(?:prefix )?to)(?!\S).*"
+)
+_TRANSLATING = Chain("(translation)", rules=["accept"])
 
 
 class Subnet(NamedTuple):
-    """A subnet on a `bridge`, and its addresses `after` the move: itself, or the pool of its successor."""
+    """A subnet on a `bridge`, and its addresses `after` the move: itself, or the pool of its successor.
+
+    `device`: the one by which the host sees it afterwards.
+    """
 
     bridge: str
     prefix: str
     after: str | Unnamed
     is_internal: bool = False
+    device: str = DEVICE
 
 
 class Difference(NamedTuple):
@@ -48,7 +57,7 @@ class Difference(NamedTuple):
 def differences(tables: Iterable[Table], subnet: Subnet) -> Iterator[Difference]:
     """Yield the first difference of each chain, for connections to the host, to others, and from others."""
     version = version_of(subnet.prefix)
-    sides = (subnet.bridge, subnet.prefix), (DEVICE, subnet.after), (DEVICE, subnet.prefix)
+    sides = (subnet.bridge, subnet.prefix), (subnet.device, subnet.after), (subnet.device, subnet.prefix)
     out = [Packet(device=device, source=at, version=version) for device, at in sides]
     into = [
         Packet(version=version, departure=device, destination=at, states=TRANSLATED) for device, at in sides
@@ -64,13 +73,53 @@ def differences(tables: Iterable[Table], subnet: Subnet) -> Iterator[Difference]
                 yield remaining._replace(is_for_device=True) if remaining and is_for_device else found
 
 
+def has_dockers_rules(tables: Iterable[Table], version: int | None, bridge: str = "") -> bool:
+    """Whether Docker keeps rules for an IP version. Its chains may be old, so they must name `bridge`."""
+    for table in (table for table in tables if version in table.versions):
+        rules = (rule for chain in table.chains.values() for rule in chain.rules)
+        if table.is_of_docker or (
+            "DOCKER" in table.chains and (not bridge or any(bridge in rule for rule in rules))
+        ):
+            return True
+    return False
+
+
+def is_translated(nat: Iterable[Table], bridge: str, prefix: str, departure: str | None) -> bool:
+    """Whether a rule gives a subnet's connections to the internet another source address."""
+
+    def marked(chain: Chain) -> Chain:
+        jump = partial(_TRANSLATION.sub, lambda found: f"{found[1] or 'jump '}{_TRANSLATING.name}")
+        return replace(chain, rules=list(map(jump, chain.rules)))
+
+    packet = replace(egress(prefix, departure)[0], device=bridge)
+    for table in (table for table in nat if packet.version in table.versions):
+        own = replace(table, chains={c.name: marked(c) for c in (*table.chains.values(), _TRANSLATING)})
+        if any(first(decisions(own, base, packet)).chain == _TRANSLATING for base in own.at("postrouting")):
+            return True
+    return False
+
+
+def closes_egress(tables: Iterable[Table], source: str, departure: str | None) -> bool:
+    """Whether a rule drops all connections from a prefix in Plait to the internet. Plait evades a policy."""
+    packet = replace(egress(source, departure)[0], protocol=None, port=None, original_port=None)
+    return any(
+        all(
+            decided.verdict == DROP and decided.rule != base.default_drop
+            for decided in decisions(table, base, packet)
+        )
+        for table in tables
+        if packet.version in table.versions
+        for base in table.at("forward")
+    )
+
+
 def closes_only_proxy(tables: Sequence[Table], packet: Packet) -> str | None:
     """Return the input rule that closes a published port today, and that the move's DNAT would evade.
 
     Where Docker has no rules for an IP version, its proxy serves those clients as a program of the host.
     """
     own = [table for table in tables if packet.version in table.versions]
-    if any(table.is_of_docker or "DOCKER" in table.chains for table in own):
+    if has_dockers_rules(own, packet.version):
         return None
 
     def refusals(hook: str, sent: Packet) -> Iterator[str]:

@@ -27,7 +27,7 @@ TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 _EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
 _SETTINGS = ("IPAMConfig", "Links", "Aliases", "DriverOpts", "GwPriority")
 _TIMEOUT_S = 90.0
-_AT_ONCE = 16
+_AT_ONCE = 64
 _NOT_FOUND = 404
 
 

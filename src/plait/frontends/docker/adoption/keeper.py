@@ -5,7 +5,7 @@ Rule 2: a refusal leads back to the former network. A Docker that does not answe
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from ipaddress import ip_network
@@ -27,6 +27,7 @@ from plait.frontends.engines.provisioning import ProvisionedNetwork, SubnetReque
 from plait.frontends.http import HttpError
 from plait.frontends.plugging import read_call
 from plait.intent import Intent, IntentError, Taken
+from plait.intent.commit import spares
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
@@ -34,6 +35,7 @@ from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
 from plait.model.topology import span
 from plait.retry import Retry
+from plait.store import keys
 from plait.store.api import StoreError
 from plait.tasks import wait_at_most
 
@@ -213,7 +215,13 @@ class AdoptedNetworks(Part):
             if present is not None:
                 await steps.remove(present)
             wanted = self._adoptions.by_name[name].wanted
-            await steps.connect(await steps.create(wanted), wanted)
+            if adoption.is_on_plait and options.read(wanted.options).has_docker_gateway:
+                await self._reserve()  # Docker would give the free subnet to its new gateway bridge.
+            id = await steps.create(wanted)
+            if adoption.is_on_plait and swap.keeps_addresses and not self._site.own.replica.outage:
+                with suppress(StoreError):
+                    await self._claim_addresses(id, self._under_way(name)[1].members)
+            await steps.connect(id, wanted)
         finished = replace(self._adoptions.by_name[name], swap=None)
         self._adoptions.put(name, finished if finished.is_on_plait else None)
         await self._site.own.sync()
@@ -222,6 +230,19 @@ class AdoptedNetworks(Part):
             await self._release(swap.former)
         with suppress(*TROUBLE):  # The next pass repeats it.
             await self._reserve()
+
+    async def _claim_addresses(self, id: str, members: Sequence[Member]) -> None:
+        """Hold the members' addresses in a Docker network, or each would wait for the store in turn."""
+        docker, replica = await self._networks.get(id), self._site.own.replica
+        claims = [
+            keys.address(pool.subnet, address)
+            for pool in docker.pools
+            for member in members
+            for address in member.addresses
+            if span(pool.prefix).covers(span(address))
+        ]
+        await spares.claim(replica, docker.host, docker.network, claims)
+        await replica.complete()
 
     async def _save_members(self, name: str, members: tuple[Member, ...]) -> None:
         adoption, swap = self._under_way(name)

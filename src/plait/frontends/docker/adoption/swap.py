@@ -101,9 +101,11 @@ class NetworkSwap:
         pairs = zip(members, inspected, strict=True)
         absent = [member for member, now in pairs if now and self._lacks(now) and not now.is_restarting]
         docker = await self._networks.find(id) if wanted.driver == DRIVER else None
+        fixed = [member for member in absent if member.fixed and {*member.addresses} <= {*member.fixed}]
+        await _all(self._try_to_connect(member, asyncio.Event()) for member in fixed)
         try:
             async with asyncio.TaskGroup() as tasks:
-                for member in absent:
+                for member in (member for member in absent if member not in fixed):
                     are_taken = self._networks.expected.offer(
                         {
                             pool.id: address
