@@ -3,8 +3,10 @@
 from contextlib import aclosing
 
 import pytest
+from msgspec.structs import replace
 
 from plait.reach.api import Announced, InSync, Interest, Left, Withdrawn
+from plait.reach.records import apart
 
 from .reach_clusters import JoinedCluster, endpoint, several_turns
 
@@ -68,6 +70,20 @@ async def test_a_move_is_one_event_and_the_old_owners_withdrawal_is_none(cluster
     await new.announce(endpoint("end", "a"))
     await listener.until_known(endpoint("p", "a", sequence=2), endpoint("end", "a"))
     assert not any(isinstance(event, Withdrawn) for event in listener.received)
+
+
+async def test_a_confined_hosts_record_displaces_no_other(cluster, listen) -> None:
+    for host in ("a", "b"):
+        await cluster.begin(host)
+    owner, confined = cluster.plane("a"), cluster.plane("b")
+    listener = listen(cluster.plane("c"), "n")
+    listener.interest.confined = frozenset("b")
+    rightful, forged = endpoint("p", "a"), replace(endpoint("q", "b", sequence=9), port="p")
+    await owner.announce(rightful)
+    await confined.announce(forged)
+    await listener.until_known(rightful, replace(forged, port=apart("n", "p", "b")))
+    await confined.withdraw(forged)
+    await listener.until_known(rightful)
 
 
 async def test_all_hosts_agree_on_the_owner_when_two_announce_a_port(cluster, listen) -> None:

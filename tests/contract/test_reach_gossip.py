@@ -11,13 +11,16 @@ import pytest
 from tests.support.stores import FaultyStore
 
 from plait.model.entities import LiveHost
-from plait.reach.api import Announced, InSync, Interest, ReachEvent, ReachUnavailable
+from plait.reach.api import Announced, InSync, Interest, ReachEvent, ReachUnavailable, Withdrawn
 from plait.reach.gossip import plane as module
 from plait.reach.gossip.key_ring import rings
+from plait.reach.gossip.liveness import HostStates
 from plait.reach.gossip.options import GossipOptions
+from plait.reach.gossip.outbox import Outbox
 from plait.reach.gossip.plane import GossipReach
-from plait.reach.hosts import HostEvent, HostsKnown, HostUp, Living
+from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp, Living
 from plait.store.memory import MemoryStore
+from plait.wire.gossip.messages import Accusation, encode
 
 from .gossip_cluster import no_leases
 from .reach_clusters import endpoint, turns_until
@@ -121,6 +124,45 @@ async def test_host_with_a_new_key_is_trusted_once_its_lease_names_that_key() ->
         await until_received(events, Announced(endpoint("q", "a")))
     for each in (*running, lives):
         each.cancel()
+
+
+async def test_a_made_up_host_does_not_count_beside_a_confined_one() -> None:
+    store, interest = MemoryStore(), Interest()
+    interest.set(frozenset("n"))
+    listening, made_up = plane_on(0, store, [], host="b"), plane_on(0, store, [])
+    running = [asyncio.create_task(listening.run()), asyncio.create_task(made_up.run())]
+    await listening.gossip.listens.wait()
+    made_up.set_seeds((listening.gossip.address,))
+    made_up.appear(record := LiveHost(name="a", vtep="127.0.0.1", underlay_mtu_bytes=600))
+    await made_up.announce(endpoint("p", "a"))
+    hosts = HostStates(listening.living.gossiped, 0)
+    async with aclosing(listening.events(interest)) as events:
+        await until_received(events, Announced(endpoint("p", "a")))
+        assert hosts.update("a", 0) == [HostUp(record)]
+        listening.distrust({"c": "192.0.2.3"}, {})
+        await until_received(events, Withdrawn("n", "p"))
+        assert hosts.update("a", 0) == [HostDown("a")]
+        listening.distrust({"c": "192.0.2.3"}, {"a": made_up.public_key})
+        await until_received(events, Announced(endpoint("p", "a")))
+    for task in running:
+        task.cancel()
+
+
+@pytest.mark.parametrize("is_confined", [False, True])
+async def test_a_confined_host_declares_no_other_dead_under_any_address(is_confined: bool) -> None:
+    store = MemoryStore()
+    listening, accuser = plane_on(0, store, [], host="b"), plane_on(0, store, [])
+    listening.distrust({"a": "127.0.0.1"} if is_confined else {}, {})
+    running = [asyncio.create_task(listening.run()), asyncio.create_task(accuser.run())]
+    await asyncio.gather(listening.gossip.listens.wait(), accuser.gossip.listens.wait())
+    outbox, sockets = Outbox("a"), accuser.gossip._sockets
+    outbox.send(listening.gossip.address, encode(Accusation("c", 1, True, "a")))
+    sockets.address = accuser.gossip.address.replace("127.0.0.1", "127.0.0.2")
+    sockets.send(listening.gossip.address, [*outbox.take()[0].packets, b"the end"], is_stream=True)
+    await turns_until(lambda: "malformed" in listening.gossip.refused)
+    assert ("c" in listening.gossip.node.know.cards.dead) != is_confined
+    for task in running:
+        task.cancel()
 
 
 async def follow(living: Living) -> None:

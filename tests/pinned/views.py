@@ -6,7 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 from tests.histories.worlds import ME, full_world
 from tests.pinned.world import HOSTS, World
-from tests.trace import test_backends
+from tests.trace import test_backends, test_confined
 from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 from tests.trace.test_gateway_routes import routing
@@ -20,6 +20,7 @@ from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
 from plait.model.entities import DEVICE_LINK_PREFIX, OtherNames, Port
+from plait.model.grants import Confinement
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
 from plait.model.policy import Direction, Rule
@@ -64,6 +65,7 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     yield "a machine arrives", _changed(stored["h1"].view("h1"), expected)
     yield "everything collides", _changed(View(ME), full_world())
     yield "outside", outside_scene.view_of("h1")
+    yield "a confined host", outside_scene.view_of("h1", Change(Confinement, "h2", test_confined.H2))
     yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))
     checked = (
         replace(test_backends.SHOP, health=HealthCheck(Check.TCP)),

@@ -64,6 +64,8 @@ def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> Out
     external = None if gateway is None else lens.network(gateway.network)
     if check is None or port is None or number is None or gateway is None or external is None:
         return None
+    if lens.is_confined():  # Managers would refuse its verdict.
+        return None
     router = address_backends.leaves_by(lens, service, address, external)
     if router is None or router.gateway is None or is_guarded(lens, external, check.protocol, address, port):
         return None

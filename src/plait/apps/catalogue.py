@@ -24,6 +24,7 @@ from plait.apps import (
     qos,
     resolve,
     route,
+    screen,
     security_groups,
     service_connections,
     snat,
@@ -72,6 +73,7 @@ APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch),
     App(2, "transport", "network", transport.network),
     App(67, "other ports", "host", transport.host),
+    App(161, "confined hosts", "confinement", screen.host),
     PORT_SECURITY,
     *WAYS_TO_ENDPOINTS,
     App(6, "multicast", "network", multicast.network),
@@ -165,7 +167,8 @@ OBSERVING: tuple[App, ...] = (
 """Apps that run only while the host is observed."""
 
 _IN_ORDER: tuple[KeyKind, ...] = (
-    *("switch", "host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
+    *("switch", "confinement"),
+    *("host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
     *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED, _FORWARD),
 )

@@ -176,12 +176,17 @@ def _as_router(
     return ct(as_address, commit=True, zone=zone, table=then)
 
 
-def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:
+def arrival(router: Router, external: Network) -> bytes:
+    """Return the instructions for the packets that other hosts send to a gateway host."""
     names = NETWORK.set(external.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
+    return instructions(apply(names), goto(Table.EXIT))
+
+
+def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:
     for tunnel in lens.tunnels_in(external.transport):
         came = match(in_port=tunnel, tun_id=router.vni)
         # Packets from routers elsewhere are addressed to this host's MAC (`route.py`).
-        yield flow(Table.CLASSIFY, 90, came, instructions(apply(names), goto(Table.EXIT)))
+        yield flow(Table.CLASSIFY, 90, came, arrival(router, external))
 
 
 def _here(

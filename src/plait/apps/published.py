@@ -11,6 +11,8 @@ So the endpoint sees the client's address, and only its own host knows the conne
 sender's MAC names the published port: hosts may have the same number for different ones. An error about its
 answers is sent to a host's address. Only the quoted packet identifies the endpoint, so the agent reads it.
 
+Other hosts take no client's address from a confined host, so that forwards only to its own endpoints.
+
 A service's published port: where packets come in a backend is chosen, as for a client there.
 
     ENTER_FIT          its connection, in a zone of this host's for all published services
@@ -139,7 +141,7 @@ class _Receiver(NamedTuple):
             to = inside(lens, self.endpoint, self.address, self.external)
             return None if to is None else delivered(to, self._dnat, before=commit)
         host = lens.host(self.endpoint.host or "")
-        if host is None:
+        if host is None or lens.is_confined():
             return None
         there = apply(
             # By a copy: nothing leaves a tracker but for a table (`tracking.py`).
@@ -348,6 +350,8 @@ def _chosen(
         for each, to in published.targets(lens, address)
     ]
     reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
+    if lens.is_confined():
+        reached = [backend for backend, _, receiver in receivers if receiver and receiver.path(lens)]
     taking = _preferred(lens, published.service, taking_of(lens, published.service, reached))
     by_slot = dealt(backends, taking, address, published.port)
     clients = client_table(published.service, published.port, backends, side="outside")

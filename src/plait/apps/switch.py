@@ -84,8 +84,15 @@ def _misses() -> Iterator[Flow]:
         Table.DELIVER: apply(output_reg(OUT_PORT.field, 0, 16)),
     }
     for table in Table:
-        if table < Table.OBSERVE:
+        if table < Table.OBSERVE and table is not Table.SCREEN:
             yield flow(table, 0, match(), leads_on.get(table, b""))
+
+
+OF_ROUTERS_ONLY: tuple[Fields, ...] = (
+    *(ICMPV4 | {"icmpv4_type": REDIRECT}, ICMPV6 | {"icmpv6_type": ND_REDIRECT}),
+    *(ROUTER_ADVERTISEMENT, ADVERTISEMENT, FROM_DHCP_SERVER),
+    {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546},
+)
 
 
 def _refused_of_endpoints() -> Iterator[Flow]:
@@ -95,9 +102,7 @@ def _refused_of_endpoints() -> Iterator[Flow]:
     An address pair may cover the gateway, whose ICMP redirects other endpoints would follow (RFC 1122,
     3.3.1.2). Source: RFC 6105 (RA guard), RFC 7610 (DHCPv6 shield).
     """
-    redirects = ICMPV4 | {"icmpv4_type": REDIRECT}, ICMPV6 | {"icmpv6_type": ND_REDIRECT}
-    dhcpv6: Fields = {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546}
-    for refused in (*redirects, ROUTER_ADVERTISEMENT, ADVERTISEMENT, FROM_DHCP_SERVER, dhcpv6):
+    for refused in OF_ROUTERS_ONLY:
         yield flow(Table.PORT_SECURITY, 200, match(**refused), b"")
 
 

@@ -52,6 +52,7 @@ _OF_PUNT: dict[int, Reason] = {
     Punt.NO_PORT: Reason.PORT_CLOSED,
     Punt.UNANSWERED: Reason.UNKNOWN_ADDRESS,
     Punt.REFUSED: Reason.PORT_SECURITY,
+    Punt.SCREENED: Reason.NOT_ADMITTED,
 }
 """Packets that the agent receives, but neither serves nor forwards."""
 _TABLES_OF = {
@@ -128,9 +129,10 @@ def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
     if flow.table == Table.RESTORE:
         # Packets to ports in groups pass here, too: the agent leaves those out.
         return Tap.ALLOW, Cause(Reason.NO_GROUP, Direction.INGRESS)
-    if flow.table in (Table.CLASSIFY, Table.DIRECT_JOINED) and isinstance(last, GotoTable):
+    if flow.table in (Table.CLASSIFY, Table.SCREEN, Table.DIRECT_JOINED) and isinstance(last, GotoTable):
         # A direct packet counts as received when it has its endpoints' addresses again.
-        return None if last.table in (Table.DIRECT_FROM, *UNFOLLOWED) else (Tap.STEP, Cause(Reason.RECEIVED))
+        is_unknown = last.table in (Table.SCREEN, Table.DIRECT_FROM, *UNFOLLOWED)
+        return None if is_unknown else (Tap.STEP, Cause(Reason.RECEIVED))
     if flow.table == Table.UPLINK or (flow.table in _OF_OUTPUT and isinstance(last, Output | OutputReg)):
         return Tap.STEP, Cause(_OF_OUTPUT[flow.table])
     return None

@@ -51,13 +51,17 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     tunnel = lens.tunnel(network.transport)
     if tunnel is None:
         return
-    arrived = instructions(
+    for each in lens.tunnels_in(network.transport):
+        yield flow(Table.CLASSIFY, 100, match(in_port=each, tun_id=network.vni), arrival(network))
+    yield from into_tunnel(lens, network, tunnel)
+
+
+def arrival(network: Network) -> bytes:
+    """Return the instructions for a network's packets from a tunnel."""
+    return instructions(
         apply(NETWORK.set(network.vni), FROM_TUNNEL.set(1)),
         goto(Table.L2) if network.physical is None else goto(Table.EXIT),
     )
-    for each in lens.tunnels_in(network.transport):
-        yield flow(Table.CLASSIFY, 100, match(in_port=each, tun_id=network.vni), arrived)
-    yield from into_tunnel(lens, network, tunnel)
 
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:

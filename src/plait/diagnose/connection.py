@@ -15,6 +15,7 @@ from itertools import product
 
 import msgspec
 
+from plait.diagnose import confined
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.to_outside import (
     Leaving,
@@ -366,7 +367,7 @@ class ConnectionCheck:
 
     def _judge_arrival(self, sender: Port, port: Port, inward: Direction, attempt: Attempt) -> Arrival:
         judgement = self._judge_port(port, inward, attempt, is_answer=inward is Direction.EGRESS)
-        reason = _separation(sender, port)
+        reason = _separation(sender, port) or confined.refusal_between(self._stored, sender, port)
         if not reason and not judgement.is_allowed:
             return Arrival(port, judgement, self.denied(judgement), is_denied=True)
         if not reason and port.id == sender.id:
@@ -423,7 +424,7 @@ class ConnectionCheck:
         for network in filter(None, (*near, self.home_in_vrf(port.network, other))):
             for holder in self._ports_by_address.get((network, other), ()):
                 if holder.id not in self._unready:
-                    members.update(holder.groups)
+                    members.update(confined.groups_of(self._stored, holder, seen_by=port.host))
         own = (
             OwnAddresses() if attempt.domain is None else self._own_addresses or self._stored.own_addresses()
         )

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.diagnose import confined
 from plait.diagnose.connection import Arrival, ConnectionCheck, disabled_router, first_packet
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
@@ -275,7 +276,7 @@ class _IngressCheck:
             return f"service {service.name!r} has no IPv{version_of(entering.client)} address"
         entering.attempt = first_packet(entering.client, address, entering.protocol, number)
         check = ServiceCheck(self._stored, await self._records.unready())
-        entering.served = check.from_outside(service, network, entering.attempt)
+        entering.served = check.from_outside(service, network, entering.attempt, entering.host)
         return entering.served.reason
 
     async def _to_routed_address(self, network: str) -> str | None:
@@ -341,6 +342,7 @@ class _IngressCheck:
             no_path = no_path or no_return_route(stored, network, port, at or inside)
             # A question without a client has the target in its place.
             misrouted = "" if entering.client == inside else check.misrouted(port, attempt, network)
+        no_path = no_path or confined.refusal_from_outside(stored, entering.host, port)
         return unready.get(port.id) or no_path or entering.arrival.reason or misrouted
 
 

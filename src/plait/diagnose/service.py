@@ -9,6 +9,7 @@ from itertools import product
 
 import msgspec
 
+from plait.diagnose import confined
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage
 from plait.diagnose.to_outside import guard, no_return_route
 from plait.intent.errors import counted
@@ -81,12 +82,12 @@ class ServiceCheck:
             lambda backend, onward: self._judge_from_inside(sender, hop, service, backend, onward),
         )
 
-    def from_outside(self, service: Service, network: Network, attempt: Attempt) -> Served:
-        """As `from_inside`, for a client on an external network; the attempt is to the service's port."""
+    def from_outside(self, service: Service, network: Network, attempt: Attempt, host: str) -> Served:
+        """As `from_inside`, for a client outside that enters at `host`; the attempt is to the service."""
         return _judge_backends(
             self._service_state(service),
             attempt,
-            lambda backend, onward: self._judge_from_outside(network, service, backend, onward),
+            lambda backend, onward: self._judge_from_outside(network, service, backend, onward, host),
         )
 
     def unreached(
@@ -157,6 +158,8 @@ class ServiceCheck:
             return BackendChoice(
                 state=state, excluded="is not on the sender's host, and the service is local"
             )
+        if state.port and (refusal := confined.refusal(self._stored, state.port, seen_by=sender.host)):
+            return BackendChoice(state=state, excluded=f"is left out ({refusal})")
         if any(port.id == sender.id for port in ports):
             return BackendChoice(state=state, attempt=onward, is_sender=True, is_preferred=is_preferred)
         there = self._check.request(sender, onward, routing=(hop, path))
@@ -182,7 +185,7 @@ class ServiceCheck:
         return any(port.host == host for port in ports) or not host_addresses.isdisjoint(backend.ips)
 
     def _judge_from_outside(
-        self, network: Network, service: Service, state: BackendState, onward: Attempt
+        self, network: Network, service: Service, state: BackendState, onward: Attempt, host: str
     ) -> BackendChoice:
         port = state.port or self._running_port_at(service, onward.target)
         if port is None:
@@ -190,6 +193,8 @@ class ServiceCheck:
                 network, service, onward.target, onward.protocol, onward.number
             )
             return BackendChoice(state=state, attempt=None if reason else onward, excluded=reason)
+        if refusal := confined.refusal_from_outside(self._stored, host, port):
+            return BackendChoice(state=state, excluded=f"is left out ({refusal})")
         arrival = self._check.arrive(port, onward)
         reason = no_return_route(self._stored, network, port, onward.target) or arrival.reason
         reason = reason or self._check.misrouted(port, onward, network)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from plait.diagnose import remedy
+from plait.diagnose import confined, remedy
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.from_outside import Entering, enter, outside_ends
@@ -431,6 +431,7 @@ def _with_endpoint_notes(answer: WhyVerdict) -> WhyVerdict:
         for port in (answer.source, answer.target)
         if port and is_stand_in(port)
     )
+    notes += confined.notes(stored, answer.source, answer.target)
     return replace(answer, notes=tuple(dict.fromkeys((*answer.notes, *notes))))
 
 

@@ -53,6 +53,7 @@ between RESTORE and DELIVER, and its resets REFUSAL (`apps/service_connections.p
 The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or that are too large for their
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.
+Tunnels from a confined host pass SCREEN after CLASSIFY (`apps/screen.py`).
 RESOLVE sends ARP and ND on to L2 where ports have unknown addresses (`apps/flooding.py`).
 L2 sends packets of a service chain to CHAIN, and on to a function's port. They return as new packets, which
 PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
@@ -84,6 +85,7 @@ class Table(IntEnum):
     """Table numbers; the order is the pipeline's."""
 
     CLASSIFY = 0
+    SCREEN = 1
     PEERS = 2
     HOST = 3
     PORT_SECURITY = 5
@@ -231,13 +233,20 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.CLASSIFY,
         "which network is it in, and did it come from an endpoint or from another host?",
-        "in_port vlan_vid tun_id eth_src eth_dst arp_op arp_tpa icmpv6_type icmpv6_code nw_ttl nd_target"
-        f" ipv6_dst udp_src udp_dst {_IP_FIELDS}",
+        "in_port vlan_vid tun_id tun_src eth_src eth_dst arp_op arp_tpa icmpv6_type icmpv6_code nw_ttl"
+        f" nd_target ipv6_dst udp_src udp_dst {_IP_FIELDS}",
         (
             *(Table.PEERS, Table.HOST, Table.PORT_SECURITY, Table.ROUTE, Table.EXIT, Table.ENTER, Table.L2),
-            *(Table.DIRECT_FROM, Table.ANSWER, Table.MIRROR),
+            *(Table.DIRECT_FROM, Table.ANSWER, Table.MIRROR, Table.SCREEN),
         ),
         "drop: an unknown port, or a network that has no part here",
+    ),
+    _declare(
+        Table.SCREEN,
+        "may the confined host that it came from send this?",
+        f"tun_src tun_id vlan_vid eth_dst ip_frag tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (Table.PEERS, Table.EXIT, Table.L2),
+        "drop: the sender's host is confined, and has no right to send it",
     ),
     _declare(
         Table.PEERS,

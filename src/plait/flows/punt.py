@@ -51,6 +51,7 @@ class Punt(IntEnum):
     ASK = 30
     HINT = 31
     DROPPED = 32
+    SCREENED = 33
     NAME = 40
     PROBE = 50
     DIRECT_GATEWAY = 60
@@ -91,7 +92,7 @@ _PACKETS_PER_S = {
 _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
-        *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL),
+        *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL, Punt.SCREENED),
     )
 )
 
@@ -123,6 +124,9 @@ METERS_OF_FIRST_PACKETS = tuple(packets_per_s(241 + number, _FIRST_PACKETS_PER_S
 
 HINTS_METER = packets_per_s(Punt.HINT, 500)
 """The meter for other hosts' hints, on hosts that ask."""
+
+SCREEN_METER = packets_per_s(Punt.SCREENED, 20)
+"""The meter for the refused packets of confined hosts, while there are such hosts."""
 
 METERS: tuple[Meter, ...] = (
     *METER_OF.values(),
@@ -187,6 +191,7 @@ METER_LABELS = {
     **{meter.id: "metadata" for meter in METERS_OF_READERS},
     **{meter.id: "first_packet" for meter in METERS_OF_FIRST_PACKETS},
     HINTS_METER.id: "hint",
+    SCREEN_METER.id: "screened",
     NAMES_METER.id: "names",
     OUTSIDERS_NAMES_METER.id: "names",
 }

@@ -116,6 +116,15 @@ REFUSED_RECORD = FaultKind(
 REFUSED_ANNOUNCEMENT = FaultKind(
     "announcement-refused", "{refusal}", "upgrade this host, or correct the host or router that announces it"
 )
+_IF_UNGRANTED = "grant it by 'plait host confine {host}', or else check that host for an intruder"
+UNGRANTED_ANNOUNCEMENT = FaultKind(
+    "announcement-not-granted", "confined host {host} announces {excess} without the right", _IF_UNGRANTED
+)
+UNGRANTED_PACKETS = _warning(
+    "packets-not-granted",
+    "confined host {host} has sent {packets} without the right, and they were dropped",
+    "check that host for an intruder; this warning ends ten minutes after the last one",
+)
 FAILED_OBSERVER = _warning(
     "observer-failed",
     "the agent's part {part} has failed and starts again, {error}",

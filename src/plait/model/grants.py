@@ -61,6 +61,8 @@ class NetworkGrant(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     names: tuple[str, ...] = ()
     workloads: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
+    ports: tuple[tuple[str, str], ...] = ()
+    """The id and the MAC of each stored port, which no other confined host can then announce."""
 
     def has_group(self, group: str) -> bool:
         return group in self.groups or group in self.added_groups

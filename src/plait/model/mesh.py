@@ -26,6 +26,8 @@ MOST_ADDRESSES = 8
 INTERNET_MTU_BYTES = 1500
 QUESTIONS_PORT = 51821
 """The UDP port inside the mesh at which agents answer each other."""
+CALLBACK_PORTS = range(61820, 61884)
+"""The TCP ports inside the mesh at which `plait forward` waits for an agent, which may be a confined one."""
 FIRST_RELAY_PORT, LAST_RELAY_PORT = 51822, 51921
 KEY_BYTES = 32
 """The length of a Curve25519 key."""
@@ -55,7 +57,7 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
 
     `key_made_at`: seconds since 1970; 0 from agents that can't rotate keys. `detour_key`: the public key of
     the host's second device while `public_key` is about to change. `first_key`: the key that the host joined
-    with, once it has another.
+    with, once it has another. `gossip_key`: `LiveHost.public_key`, in a cluster with a confined host.
     """
 
     kind: ClassVar[str] = "mesh host"
@@ -69,6 +71,7 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     key_made_at: int = 0
     detour_key: str = ""
     first_key: str = ""
+    gossip_key: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.name, "host")
@@ -76,6 +79,7 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
             raise Invalid(f"mesh address {self.address} is not IPv4", "write it like 100.64.0.1")
         for key in (self.public_key, *filter(None, (self.detour_key, self.first_key))):
             public_key(key)
+        checks.hex_digits(self.gossip_key, "key of gossip")
         if not 0 <= self.key_made_at < 1 << 36:
             raise Invalid(f"time of the key {self.key_made_at} is out of range", "write seconds since 1970")
         for each in (*self.endpoints, *((self.seen_at,) if self.seen_at else ())):

@@ -6,9 +6,10 @@ Rule 1: a host is unreachable ("lost") when two other hosts report it, or the on
 single host and no single broken path removes it from the others.
 Rule 2: a host overrules the report of each host that it names in `LiveHost.denies`.
 Rule 3: a host that takes no part in probes is never unreachable, because its agent would not deny a report.
+Rule 4: agents ignore the reports of confined hosts.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from plait.model.entities import LiveHost
 
@@ -23,7 +24,8 @@ QUORUM = 2
 class HostReachability:
     """The leased `records` by name, and the verdicts that follow from them."""
 
-    def __init__(self, records: Iterable[LiveHost] = ()) -> None:
+    def __init__(self, records: Iterable[LiveHost] = (), confined: Container[str] = ()) -> None:
+        self._confined = confined
         self.records: dict[str, LiveHost] = {}
         self._missed_by: dict[str, set[str]] = {}
         for record in records:
@@ -58,7 +60,8 @@ class HostReachability:
         record = self.records.get(name)
         if record is None or PROBES_HOSTS not in record.abilities:
             return ()
-        witnesses = tuple(each for each in self.missed_by(name) if each not in record.denies)
+        undenied = (host for host in self.missed_by(name) if host not in record.denies)
+        witnesses = tuple(host for host in undenied if host not in self._confined)
         return witnesses if len(witnesses) >= self._quorum else ()
 
     @property

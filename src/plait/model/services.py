@@ -151,6 +151,8 @@ class Declaration(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defa
     sequence: int = 0
     is_drained: bool = False
     published_at: tuple[DeclaredPublication, ...] = ()
+    is_confined: bool = False
+    """The container is on a confined host."""
 
     @property
     def publications(self) -> tuple[DeclaredPublication, ...]:

@@ -42,6 +42,8 @@ class GossipSockets(asyncio.DatagramProtocol):
         self._seal = PacketCipher([secrets.token_bytes(KEY_BYTES)], secrets.token_bytes(SESSION_BYTES))
         self._receive = receive
         self._on_refused = on_refused
+        self.is_doubted: Callable[[str], bool] = lambda source: False
+        """Whether a stream from an IP address may not name another one as its sender."""
         self._datagrams: asyncio.DatagramTransport | None = None
         self._server: asyncio.Server | None = None
         self._streams: set[asyncio.Task[None]] = set()
@@ -142,6 +144,8 @@ class GossipSockets(asyncio.DatagramProtocol):
         if first is None:
             return
         address = self._seal.open(first).decode(errors="replace")
+        if self.is_doubted(source := split(peer)[0]):
+            address = joined(source, split(self.address)[1])
         while (frame := await _frame(reader, MAX_FRAME_BYTES)) is not None:
             self._open(frame, address)
             # A frame may take much work: let other tasks run in between.

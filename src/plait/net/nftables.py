@@ -55,8 +55,13 @@ class Table:
         if shutil.which("nft") is not None:
             run("nft", f"delete table {self._name}", may_fail=True)
 
+    def counted(self) -> dict[str, int]:
+        """Return the packets of each rule with a counter, by the word before that counter."""
+        listed = output("nft", f"list table {self._name}", may_fail=True)
+        return {word: int(packets) for word, packets in re.findall(r"(\S+) counter packets (\d+)", listed)}
+
     def _list(self) -> str:
-        return output("nft", "--handle", f"list table {self._name}", may_fail=True)
+        return output("nft", "--handle", "--stateless", f"list table {self._name}", may_fail=True)
 
 
 def chain(name: str, rules: Iterable[str], *, hook: str = "") -> str:

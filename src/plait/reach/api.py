@@ -79,6 +79,8 @@ class Interest:
     def __init__(self) -> None:
         self._networks: frozenset[str] = frozenset()
         self._changed = asyncio.Event()
+        self.confined: frozenset[str] = frozenset()
+        """The hosts whose records displace no others (`records.py`). Planes read it when `events` begins."""
 
     @property
     def networks(self) -> frozenset[str]:

@@ -1,7 +1,7 @@
 """The live hosts of the cluster, followed in the store: for planes that go by leases, and for tunnels."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Set
+from collections.abc import AsyncGenerator, Callable, Container, Iterable, Iterator, Set
 from contextlib import aclosing
 from typing import assert_never
 
@@ -69,14 +69,16 @@ async def living_hosts(
     retry: Retry | None = None,
     refusals: Refusals | None = None,
     on_losses: OnLosses = lambda losses, touched: None,
+    confined: Container[str] = (),
 ) -> AsyncGenerator[HostEvent, None]:
     """Yield every live host, then every change, until the store is closed. `Liveness` decides on deaths.
 
     `assumed_alive`: hosts that were alive before the caller restarted. They are yielded at once, and have the
     grace period to appear in the store, because the store may have been unavailable meanwhile.
+    `confined` has the names of the confined hosts at any time.
     """
     clock = asyncio.get_running_loop().time
-    hosts = LeasedHosts(Liveness(grace_s), refusals or Refusals(), on_losses)
+    hosts = LeasedHosts(Liveness(grace_s), refusals or Refusals(), on_losses, confined)
     for event in hosts.assume_alive(assumed_alive, clock()):
         yield event
     async with aclosing(follow(store, keys.HOSTS, retry=retry)) as followed:
@@ -107,7 +109,10 @@ async def _next(followed: AsyncGenerator[Followed, None]) -> Followed | None:
 class LeasedHosts:
     """Turns changes of the followed records into events. No tasks, no clock."""
 
-    def __init__(self, liveness: Liveness, refusals: Refusals, on_losses: OnLosses) -> None:
+    def __init__(
+        self, liveness: Liveness, refusals: Refusals, on_losses: OnLosses, confined: Container[str] = ()
+    ) -> None:
+        self._confined = confined
         self.liveness = liveness
         self._on_losses = on_losses
         self._refusals = refusals
@@ -121,7 +126,7 @@ class LeasedHosts:
             case Full():
                 self._refusals.forget_all(keys.HOSTS)
                 records = dict(_records(change, self._refusals))
-                self._losses = HostReachability(filter(None, records.values()))
+                self._losses = HostReachability(filter(None, records.values()), self._confined)
                 self._on_losses(self._losses, records.keys())
                 absent = sorted(self.liveness.alive - records.keys())
                 return [*self._judge([*absent, *records], now), HostsKnown()]
@@ -137,7 +142,7 @@ class LeasedHosts:
         return [change]
 
     def _change(self, name: str, record: LiveHost | None, now: float) -> Iterator[HostEvent]:
-        if record is not None and (before := self._losses.records.get(name)) is not None:
+        if record and (before := self._losses.records.get(name)) and name not in self._confined:
             self.liveness.testified(before, record, now)
         touched = self._losses.note(name, record)
         self._on_losses(self._losses, touched)

@@ -3,16 +3,34 @@
 Rule 1: the record of a port with the highest `sequence` wins, at equal sequence the greater host name.
 Rule 2: only records of live hosts count; those of a dead host are kept, for its return.
 Rule 3: an event is yielded only when the winning record of a port changes.
+Rule 4: the records of confined hosts get port ids of their own, so that they displace no other record. The
+listener judges them (`agent/feeds/confined.py`).
 
 The carrier keeps the order of one host's records of one port: the last one given here counts.
 """
 
 from collections.abc import Iterable, Iterator
 
+from msgspec.structs import replace
+
 from plait.model.entities import Endpoint
 from plait.reach.api import Announced, Withdrawn
 
 PortEvent = Announced | Withdrawn
+
+
+APART = "@"
+"""The beginning of the ids of rule 4, which no port has."""
+
+
+def apart(network: str, port: str, host: str) -> str:
+    """Return the id under which planes report a confined host's record of a port."""
+    return f"{APART}{host}/{network}/{port}"
+
+
+def port_of(id: str) -> str:
+    """Return the port's own id, also for a result of `apart`."""
+    return id.split("/", 2)[-1] if id.startswith(APART) else id
 
 
 def rank_of(endpoint: Endpoint) -> tuple[int, str]:
@@ -31,7 +49,8 @@ class Records:
     Every method that changes something returns the resulting events, which the caller has to pass on.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, confined: frozenset[str] = frozenset()) -> None:
+        self._confined = confined
         self._claims: dict[str, dict[str, tuple[Endpoint, ...]]] = {}
         self._places: dict[str, dict[str, set[str]]] = {}
         self._alive: set[str] = set()
@@ -55,6 +74,8 @@ class Records:
 
     def put(self, endpoint: Endpoint) -> list[PortEvent]:
         """Replace the record of the port by `endpoint.host`."""
+        if endpoint.host in self._confined:
+            endpoint = replace(endpoint, port=apart(endpoint.network, endpoint.port, endpoint.host))
         network, port, host = endpoint.network, endpoint.port, endpoint.host
         ports = self._claims.setdefault(network, {})
         self._places.setdefault(host, {}).setdefault(network, set()).add(port)
@@ -69,6 +90,7 @@ class Records:
 
     def remove(self, network: str, port: str, host: str) -> list[PortEvent]:
         """Remove the record of the port by `host`, if there is one."""
+        port = apart(network, port, host) if host in self._confined else port
         if port not in self._places.get(host, {}).get(network, ()):
             return []
         before = self.winner(network, port)
@@ -82,6 +104,19 @@ class Records:
             del self._claims[network]
         self._leave(host, network, port)
         return self._difference(network, port, before)
+
+    def set_apart(self, confined: frozenset[str]) -> list[PortEvent]:
+        """Replace the hosts of rule 4."""
+        moved = [
+            replace(claim, port=port_of(port)) if host in self._confined else claim
+            for host in sorted(confined ^ self._confined)
+            for network, port, _ in self._contested(host)
+            for claim in self._claims[network][port]
+            if claim.host == host
+        ]
+        events = [event for claim in moved for event in self.remove(claim.network, claim.port, claim.host)]
+        self._confined = confined
+        return events + [event for claim in moved for event in self.put(claim)]
 
     def host_up(self, host: str) -> list[PortEvent]:
         """Count the host's records again, because it is alive."""

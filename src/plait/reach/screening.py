@@ -8,8 +8,8 @@ from plait.model.entities import LiveHost
 from plait.reach.hosts import HostDown, HostEvent, HostUp, Living
 from plait.reach.refusals import Refusals
 
-Objection = Callable[[LiveHost], str]
-"""Returns why a host's record is refused; "" if it is not."""
+Check = Callable[[LiveHost], LiveHost | str]
+"""Returns the part of a host's record that counts, or why it is refused."""
 _RECHECK = "recheck"
 
 
@@ -17,13 +17,13 @@ class HostScreen:
     """Reports a host as dead while its record is refused. Without a check it costs nothing."""
 
     def __init__(self) -> None:
-        self._objection: Objection | None = None
+        self._check: Check | None = None
         self._refusals = Refusals()
         self._callers: set[asyncio.Queue[HostEvent | str | None]] = set()
 
-    def check_by(self, objection: Objection, refusals: Refusals) -> None:
+    def check_by(self, check: Check, refusals: Refusals) -> None:
         """Set the check, before the first caller follows the hosts."""
-        self._objection, self._refusals = objection, refusals
+        self._check, self._refusals = check, refusals
 
     def recheck(self) -> None:
         """Check all records again, because the facts have changed."""
@@ -31,7 +31,7 @@ class HostScreen:
             queue.put_nowait(_RECHECK)
 
     def around(self, source: Living) -> Living:
-        return lambda: source() if self._objection is None else self._screened(source)
+        return lambda: source() if self._check is None else self._screened(source)
 
     async def _screened(self, source: Living) -> AsyncGenerator[HostEvent, None]:
         queue: asyncio.Queue[HostEvent | str | None] = asyncio.Queue()
@@ -71,8 +71,9 @@ class HostScreen:
             await asyncio.gather(carrying, return_exceptions=True)
 
     def _judge(self, record: LiveHost) -> HostEvent:
-        if self._objection and (reason := self._objection(record)):
-            self._refusals.refuse(f"host {record.name}", reason)
+        verdict = self._check(record) if self._check else record
+        if isinstance(verdict, str):
+            self._refusals.refuse(f"host {record.name}", verdict)
             return HostDown(record.name)
         self._refusals.forget(f"host {record.name}")
-        return HostUp(record)
+        return HostUp(verdict)

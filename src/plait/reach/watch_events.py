@@ -55,6 +55,7 @@ class WatchEvents:
         self, hosts: AsyncGenerator[HostEvent, None], interest: Interest
     ) -> AsyncGenerator[ReachEvent | None, None]:
         """Yield events in the networks of `interest`; None when `problem` changed. Ends with the store."""
+        self._joined.set_apart(interest.confined)
         try:
             self._start(_HOSTS, hosts)
             changes = asyncio.create_task(self._carry("interest", interest.changes()))
@@ -138,6 +139,10 @@ class Joined:
         self._records.host_up(host)
         self._hosts_known = False
         self._complete: set[str] = set()
+
+    def set_apart(self, confined: frozenset[str]) -> None:
+        """Name the confined hosts, before the first record."""
+        self._records.set_apart(confined)
 
     def take_host(self, event: HostUp | HostDown | HostsKnown) -> list[ReachEvent]:
         match event:

@@ -234,7 +234,7 @@ _CORE = (
 
     # -- The cluster's own state
     RecordKind(keys.STORE + "{what}", LOCAL | BUNDLED),
-    RecordKind(keys.confined.pattern, LOCAL | BUNDLED, Confinement),
+    RecordKind(keys.confined.pattern, LOCAL | BUNDLED, Confinement, view_id="{host}"),
     RecordKind(keys.CLUSTER + "{what}", LOCAL),
     RecordKind(keys.ROOT + "reserved/{what}", BUNDLED, ReservedPorts),
     RecordKind(keys.admitted.pattern, LOCAL | BUNDLED),

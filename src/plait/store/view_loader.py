@@ -8,6 +8,7 @@
     address group        addresses/<a>/entry/    those that the rules of these groups name
     SNAT addresses       exit/<host>/            this host's, if it has uplinks
     gateways of host     gateway-host/<host>/    the routers that use this host for egress
+    confined hosts       cluster/confined/       always
 
 The loader does no I/O. An agent gives it the changes that it watches (`agent/feeds/prefixes.py`), and a
 command the records that it has read once (`intent/lookup/reading.py`). The records below each prefix are
@@ -19,6 +20,7 @@ Rule 3: an empty snapshot counts as read, so nothing waits for an object that do
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import ClassVar, TypeVar
 
@@ -28,6 +30,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress
+from plait.model.grants import Confinement
 from plait.model.policy import Rule
 from plait.model.routers import Router, RouterInterface
 from plait.model.view.needs import Needs, RouterAddress, needs
@@ -354,6 +357,29 @@ class GatewaysSource(UplinkSource):
         return [each.id for each in self._view.all(Router) if self.id in gateway_hosts(each)]
 
 
+def _confined_prefix(_: str) -> str:
+    return keys.CONFINED
+
+
+class ConfinedSource(Source):
+    """The rights of all confined hosts. A host whose first record can't be read has none."""
+
+    kind = "confined hosts"
+    prefix_of = _confined_prefix
+    is_of_host = True
+
+    @staticmethod
+    def wanted(loader: "ViewLoader", needed: Needs) -> Iterable[str]:
+        return ("",)
+
+    def take(self, items: Items, *, is_full: bool) -> None:
+        super().take(items, is_full=is_full)
+        for _, host in self._unread:
+            if self._view.get(Confinement, host) is None:
+                with suppress(Invalid):
+                    self._kept.append(Change(Confinement, host, Confinement(host=host)))
+
+
 _CORE: tuple[type[Source], ...] = (
     NetworkSource,
     VrfSource,
@@ -363,6 +389,7 @@ _CORE: tuple[type[Source], ...] = (
     AddressesSource,
     SnatAddressesSource,
     GatewaysSource,
+    ConfinedSource,
 )
 
 

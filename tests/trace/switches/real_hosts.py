@@ -59,6 +59,8 @@ class RealHosts:
         far = next(name for name, address in VTEPS.items() if int(ip_address(address)) == vtep)
         network = next(each for each in self._sites[host].view.all(Network) if each.vni == vni)
         where = {"in_port": TUNNEL_OFPORTS[network.transport], "tun_id": int(str(vni))}
+        if "." in VTEPS[host]:
+            where["tun_src"] = int(ip_address(VTEPS[host]))
         return await self._go(far, changed(packet, seen), where, state)
 
 

@@ -9,6 +9,7 @@ from time import monotonic
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.intent import reach_of
 from plait.agent.part import Part
 from plait.model.entities import Endpoint, LiveHost
@@ -27,6 +28,7 @@ from plait.reach.api import (
     Withdrawn,
 )
 from plait.retry import Retry
+from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.reach")
 
@@ -56,6 +58,7 @@ class ReachFeed(Part):
         self._has_last_view = has_last_view
         self._engine = engine
         self._interest = interest
+        self._endpoints = ScreenedEndpoints(engine)
         self._announced: dict[str, set[str]] = {}
         self._in_sync: set[str] = set()
         self._excused: set[str] = set()
@@ -104,15 +107,24 @@ class ReachFeed(Part):
             self._complete.clear()
             self._excused.clear()
             self._remove_unfollowed()
+            self._endpoints.hosts_changed.clear()
+            self._interest.confined = self._endpoints.hosts
             try:
-                async with aclosing(self._plane.events(self._interest)) as events:
-                    async for event in events:
-                        retry.succeeded()
-                        await self._collect_event(event)
+                await until_one_ends(self._collect_events(retry), self._confined_hosts_changed())
             except ReachUnavailable as error:
                 if retry.is_new(reason := str(error)):
                     log.warning("reach plane lost, keeping its endpoints", reason=reason)
                 self._go_on_without()
+
+    async def _confined_hosts_changed(self) -> None:
+        await self._endpoints.hosts_changed.wait()
+        self._apply_collected()
+
+    async def _collect_events(self, retry: Retry) -> None:
+        async with aclosing(self._plane.events(self._interest)) as events:
+            async for event in events:
+                retry.succeeded()
+                await self._collect_event(event)
 
     async def _collect_event(self, event: ReachEvent) -> None:
         """Take in one event. Events of networks in sync are collected until the plane has no more at hand: so
@@ -141,8 +153,7 @@ class ReachFeed(Part):
                 self._live.set()
             case Left(network):
                 self._apply_collected()
-                if not self._is_on_demand(network):
-                    self._engine.change([Change(Endpoint, port, None) for port in self._ports_of(network)])
+                self._remove(network)
                 self._in_sync.discard(network)
                 self._announced.pop(network, None)
                 self._excused.discard(network)
@@ -167,11 +178,10 @@ class ReachFeed(Part):
     def _remove_withdrawn(self, network: str, hosts: frozenset[str]) -> None:
         """Remove the cached endpoints that `hosts` have withdrawn. Other planes can add only other hosts'."""
         view, announced = self._engine.view, self._announced.get(network, ())
-        cached = (view.get(Endpoint, port) for port in self._ports_of(network) if port not in announced)
         self._batch += [
-            Change(Endpoint, endpoint.port, None)
-            for endpoint in cached
-            if endpoint and endpoint.host in hosts
+            Change(Endpoint, port, None)
+            for port, endpoint in self._endpoints.of(network).items()
+            if port not in announced and endpoint.host in hosts
         ]
         others = {host.name for host in view.all(LiveHost)} - {view.host}
         if self._engine.gate.is_open and others <= hosts:
@@ -203,19 +213,23 @@ class ReachFeed(Part):
     def _remove_unfollowed(self) -> None:
         """Remove endpoints that no plane will withdraw: those in networks that this host left while no plane
         was followed, or that the last run of this agent had no time to remove."""
-        networks = self._interest.networks.union(
-            network.network for network in self._engine.view.all(OnDemandNetwork)
+        self._remove(*self._endpoints.networks() - self._interest.networks)
+
+    def _remove(self, *networks: str) -> None:
+        """Remove the endpoints of networks, except those that on-demand lookup takes over."""
+        self._endpoints.change(
+            Change(Endpoint, port, None)
+            for network in networks
+            for port, endpoint in self._endpoints.of(network).items()
+            if not self._is_on_demand(network) or endpoint.host in self._endpoints.hosts
         )
-        endpoints = self._engine.view.all(Endpoint)
-        gone = [endpoint.port for endpoint in endpoints if endpoint.network not in networks]
-        self._engine.change(Change(Endpoint, port, None) for port in gone)
 
     def _apply_collected(self) -> None:
         """Apply the collected changes, then report the complete networks to the gate."""
         self._live.clear()
         portion, self._batch = self._batch, []
         complete, self._complete = self._complete, []
-        self._engine.change(portion)
+        self._endpoints.change(portion)
         if complete:
             self.on_handover()
         self._engine.gate.mark_complete(*complete)
@@ -226,10 +240,7 @@ class ReachFeed(Part):
         announced = self._announced.pop(network, set())
         if network in self._in_sync:
             return []
-        return [Change(Endpoint, port, None) for port in self._ports_of(network) if port not in announced]
-
-    def _ports_of(self, network: str) -> list[str]:
-        return list(self._engine.view.members("endpoints", network))
+        return [Change(Endpoint, port, None) for port in self._endpoints.of(network) if port not in announced]
 
 
 class Bursts:

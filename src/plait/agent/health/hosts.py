@@ -18,6 +18,7 @@ from plait.agent.health.echoes import REST_S, ROUND_S, Echoes
 from plait.agent.health.unattended import UnattendedHosts
 from plait.agent.part import Part, Task
 from plait.model.entities import LiveHost
+from plait.model.grants import Confinement
 from plait.model.reachability import PROBES_HOSTS, HostReachability
 from plait.protocols.host_probes import Silences, next_on_ring
 from plait.reach.hosts import Outlast, SharedHosts, living_hosts, never_outlasts
@@ -55,6 +56,7 @@ class FollowedHosts(Part):
                 assumed_alive=tuple(view.all(LiveHost)),
                 refusals=refusals,
                 on_losses=self._note_losses,
+                confined=view.ids(Confinement),
             )
         )
         self.subparts = Task(self.living.run, is_vital=True), echoes

@@ -24,6 +24,7 @@ from plait.agent.punts.memberships import Memberships
 from plait.agent.punts.policy_log import log_verdict
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.agent.punts.router_advertisements import RouterAdvertisements
+from plait.agent.punts.screened import ScreenedPackets
 from plait.agent.punts.services import BackendRefusals, Fragments
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, packets_to_neighbours
@@ -51,6 +52,7 @@ class PacketServices(Part):
             EndpointQueries(engine, switch.put_out),
             self._memberships,
             conflicts,
+            ScreenedPackets(engine),
             UplinkAnnouncements(engine, switch.put_out, ready=conflicts.checked),
             UplinkNeighbours(engine, switch.put_out, partial(packets_to_neighbours, switch)),
         )

@@ -18,6 +18,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.entities import LiveHost, Transport
+from plait.model.grants import Confinement
 from plait.model.tunnels import other_ports
 from plait.model.view.records import Key
 from plait.store.api import Store, StoreError
@@ -132,10 +133,14 @@ class HostFailures(Part):
         view = self._engine.view
         if _has_agent(view.get(LiveHost, host)) or not _has_agent(view.get(LiveHost, view.host)):
             return False
+        if view.host in (confined := view.ids(Confinement)):
+            return False
         own_rank = view.host < host, view.host
         # Most hosts find an earlier one after a few steps.
         return not any(
-            (other.name < host, other.name) < own_rank for other in view.all(LiveHost) if _has_agent(other)
+            (other.name < host, other.name) < own_rank
+            for other in view.all(LiveHost)
+            if _has_agent(other) and other.name not in confined
         )
 
 

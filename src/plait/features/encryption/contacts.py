@@ -94,8 +94,8 @@ class Contacts:
         skipped, retry = 0, Retry(first_s=FIRST_PAUSE_S, last_s=LAST_PAUSE_S)
         while True:
             self._hosts_changed.clear()
-            here = self._mesh.here
-            asked = paths.guides(here, self._mesh.members)
+            here, confined = self._mesh.here, self._mesh.confined
+            asked = paths.guides(here, (host for host in self._mesh.members if host.name not in confined))
             if not asked:
                 await self._hosts_changed.wait()
                 continue
@@ -141,7 +141,7 @@ class Contacts:
     async def _answer_meet(self, sender: str, rest: str) -> str | None:
         (address, _, port), members = rest.partition(" "), self._mesh.members
         there = next((each for each in members if each.address == address), None)
-        if there is None:
+        if there is None or sender in self._mesh.confined.values():
             return None
         if (at := await self._relay_endpoint(sender, port)) not in (None, await self._endpoint_of(address)):
             await self._move(there, at, is_relayed=True)

@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from plait.agent.driver import Driver
 from plait.agent.part import UnderlayPart
 from plait.agent.switch.database import SwitchTrouble
+from plait.features.encryption.confined import ConfinedFilter
 from plait.features.encryption.contacts import Contacts, Relays
 from plait.features.encryption.identities import Identities
 from plait.features.encryption.kernel import mesh_detour, mesh_guards, mesh_path
@@ -51,9 +52,12 @@ from plait.intent.errors import IntentError
 from plait.model.checks import Invalid
 from plait.model.domains import with_public_addresses
 from plait.model.entities import LiveHost
+from plait.model.grants import CONFINES, Confinement
 from plait.model.membership import Admission
 from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.model.messages import Message
+from plait.model.view.records import Key
+from plait.model.view.screening import believed, objection_to
 from plait.net import links, netlink, nftables, own_addresses, wireguard
 from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
@@ -62,6 +66,7 @@ from plait.net.threads import to_its_end
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import SwitchMisconfigured, Underlay
 from plait.net.wireguard import DeviceState, Peer
+from plait.reach.opening import Plane
 from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import StoreError
@@ -98,7 +103,7 @@ class Mesh(UnderlayPart):
         self._identities = Identities(membership.here, membership.peers)
         self._has_conflict = asyncio.Event()
         self._conflicts = engine.faults.refusals("mesh identities")
-        driver.planes.screen.check_by(self._identities.objection_to, engine.faults.refusals("mesh addresses"))
+        driver.planes.screen.check_by(self._check_host, engine.faults.refusals("mesh addresses"))
         self._usable: dict[tuple[str, ...], list[str]] = {}
         self._are_routes_new = False
         self._on_device = peers(membership.here, membership.peers, self.worth_trying)
@@ -130,6 +135,12 @@ class Mesh(UnderlayPart):
         self._rotation = Rotation(self, engine, self._refusals)
         self.mtu_bytes = 0
         self.kind = ""
+        self._filter = ConfinedFilter(engine, driver.config)
+        # BGP proves no route's author, and plain tunnels prove no sender.
+        if Plane.EVPN not in driver.config.reach and not vtep.accepts_plain:
+            self.abilities = (CONFINES,)
+        engine.on_dirty(self._follow_confinements, "confinement", "host", "tunnels")
+        self._follow_confinements(set())
 
     @property
     def address(self) -> str:
@@ -147,6 +158,35 @@ class Mesh(UnderlayPart):
     def switch_commands(self) -> list[tuple[str, ...]]:
         path = self._path
         return [mesh_guards.switch_route_command(path)] if path is not None and path.is_userspace else []
+
+    # -- confined hosts
+
+    @property
+    def confined(self) -> Mapping[str, str]:
+        """The addresses of the other hosts that are confined, by name."""
+        return self._identities.confined
+
+    def _follow_confinements(self, dirty: set[Key]) -> None:
+        view, planes = self._engine.view, self._driver.planes
+        if not view.count(Confinement) and not self.confined and not self._here.gossip_key:
+            return
+        if self._here.gossip_key != planes.public_key:
+            self._change(replace(self._here, gossip_key=planes.public_key))
+        confined = {one.host: one.mesh_address for one in view.all(Confinement) if one.host != view.host}
+        if confined != self.confined:
+            self._identities.confined = confined
+            self._choose_members()
+        planes.screen.recheck()
+        if self._filter.follow(confined):
+            self._filtered_at = -inf
+            self._wake.set()
+
+    def _check_host(self, host: LiveHost) -> LiveHost | str:
+        view = self._engine.view
+        if host.name == view.host or (confinement := view.get(Confinement, host.name)) is None:
+            return self._identities.objection_to(host) or host
+        trusted = (other for other in view.all(LiveHost) if other.name not in self.confined)
+        return objection_to(host, confinement, trusted) or believed(host, confinement)
 
     # -- devices and routes
 
@@ -187,11 +227,13 @@ class Mesh(UnderlayPart):
 
     async def _guard(self) -> None:
         assert self._guards is not None
+        assert self._path is not None
         await to_its_end(self._guards.ensure_route)
         if monotonic() - self._filtered_at > FILTER_EVERY_S:
             self._filtered_at = monotonic()  # Before the work: a notice that comes meanwhile resets it.
             try:
-                await to_its_end(self._guards.ensure_table)
+                self._filter.report(await to_its_end(self._guards.refused) if self.confined else {})
+                await to_its_end(partial(self._guards.ensure_table, self._filter.rules(self._path)))
                 await self._ensure_policy(self._guards)
             except BaseException:
                 self._filtered_at = -inf
@@ -461,6 +503,9 @@ class Mesh(UnderlayPart):
             self._conflicts.refuse(keys.mesh_host(name), reason)
             self._has_conflict.set()
         self._driver.planes.screen.recheck()
+        if (gossip := self._driver.planes.gossip) is not None:
+            records = self._identities.records
+            gossip.distrust(self.confined, {name: record.gossip_key for name, record in records.items()})
         self._routes_read_at = -inf
         self._wake.set()
         self.contacts.hosts_changed()

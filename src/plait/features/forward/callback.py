@@ -20,6 +20,7 @@ from plait.features.forward.target import Target, resolve
 from plait.intent.errors import IntentError
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
+from plait.model.mesh import CALLBACK_PORTS
 from plait.net import sockets
 from plait.net.source_address import source_towards
 from plait.store.api import Put, Store
@@ -65,7 +66,11 @@ def _listen(host: LiveHost) -> socket.socket:
     """Raises IntentError."""
     try:
         # An address of loopback has no source, and is its own.
-        return sockets.bound("tcp", source_towards(host.vtep) or host.vtep, 0)
+        address = source_towards(host.vtep) or host.vtep
+        for number in CALLBACK_PORTS if host.encryption else ():
+            with suppress(OSError):
+                return sockets.bound("tcp", address, number)
+        return sockets.bound("tcp", address, 0)
     except OSError as error:
         raise IntentError(
             f"host {host.name!r} can't be reached from this machine ({error.strerror})",

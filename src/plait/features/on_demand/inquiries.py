@@ -37,6 +37,7 @@ from plait.features.on_demand.lookups import lookup_of
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.records import Change, Key
+from plait.model.view.screening import confined_hosts
 from plait.reach.api import Place
 from plait.reach.records import rank_of
 from plait.reach.watch_events import endpoint_at
@@ -186,7 +187,8 @@ class Locations:
     def _winner(self, records: Iterable[Endpoint]) -> Endpoint | None:
         view = self._engine.view
         living = (each for each in records if each.host == view.host or view.get(LiveHost, each.host))
-        return max(living, key=rank_of, default=None)
+        confined = confined_hosts(view)
+        return max((record for record in living if record.host not in confined), key=rank_of, default=None)
 
 
 def _addresses(endpoint: Endpoint | None) -> set[str]:

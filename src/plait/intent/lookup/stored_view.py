@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.model.entities import Endpoint, Entity, LiveHost, Network, Port, Subnet, Titled, Transport
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
+from plait.model.grants import Confinement
 from plait.model.openings import OwnAddresses
 from plait.model.policy import PERSONAL, AddressEntry, AddressGroup, Group, Rule
 from plait.model.routers import Peering, Router, RouterInterface
@@ -43,6 +44,7 @@ from plait.model.view.records import (
 )
 from plait.model.view.routed_subnets import candidates, is_routed_by
 from plait.model.view.router_peers import gateway_hosts, peers
+from plait.model.view.screening import believed, confined_hosts, objection_to, screen
 from plait.model.view.view import DIRECT, View
 from plait.reach.records import Records
 from plait.store import keys
@@ -78,6 +80,7 @@ class Stored:
         self._folders: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
         self._objects: defaultdict[type, dict[str, Any]] = defaultdict(dict)
         self.hosts = self.of(LiveHost)
+        self.confinements = self.of(Confinement)
         self.networks = self.of(Network)
         self.subnets = self.of(Subnet)
         self.ports = self.of(Port)
@@ -134,7 +137,20 @@ class Stored:
 
     def own_addresses(self) -> OwnAddresses:
         """Return the addresses of the hosts and subnets that were read."""
-        return OwnAddresses.of(self.hosts.values(), (subnet.prefix for subnet in self.subnets.values()))
+        return OwnAddresses.of(list(self._hosts_for("")), (subnet.prefix for subnet in self.subnets.values()))
+
+    def confinement_of(self, host: str | None, *, seen_by: str | None) -> Confinement | None:
+        """Return the confinement by which one host checks another."""
+        return None if host == seen_by else self.confinements.get(host or "")
+
+    def _hosts_for(self, here: str) -> Iterator[LiveHost]:
+        """Yield the live hosts as one of them believes them."""
+        for name, record in self.hosts.items():
+            trusted = (one for one in self.hosts.values() if not self.confinement_of(one.name, seen_by=here))
+            if (confinement := self.confinement_of(name, seen_by=here)) is None:
+                yield record
+            elif not objection_to(record, confinement, trusted):
+                yield believed(record, confinement)
 
     def name_of(self, kind: str, id: str) -> str:
         """Return the name of an owner of flows; its id if it is unknown, "" for the switch."""
@@ -195,7 +211,7 @@ class Stored:
     def view(self, host: str) -> View:
         """Return the view that the agent of `host` has: only the entities that it needs."""
         view = View(host)
-        changes = [Change(LiveHost, name, record) for name, record in self.hosts.items()]
+        changes = [Change(LiveHost, record.name, record) for record in self._hosts_for(host)]
         if host in self.hosts:
             changes.append(Change(Tunnels, "", self._tunnels(self.hosts[host])))
             changes.append(Change(HostServices, "", HostServices(SERVICES_OFPORT, SERVICES_MAC)))
@@ -210,7 +226,11 @@ class Stored:
         changes += self._own_ports(host)
         dirty = view.apply(changes)
         joined = self._load(view, dirty)
-        dirty |= view.apply([Change(Endpoint, each.port, each) for each in self._winners(joined)])
+        confined = confined_hosts(view)
+        dirty |= view.apply([Change(Endpoint, one.port, one) for one in self._winners(joined, confined)])
+        doubted = (one for one in self.claims if one.host in confined and one.network in joined)
+        admitted = screen(view, (one for one in doubted if one.host in self.hosts)).endpoints
+        dirty |= view.apply([Change(Endpoint, port, endpoint) for port, endpoint in admitted.items()])
         numbered = enumerate(sorted(collectors(view)), FIRST_COLLECTOR)
         view.apply([Change(CollectorPorts, "", CollectorPorts(tuple((each, at) for at, each in numbered)))])
         dirty |= view.apply([Change(PeerPorts, "", self._watched(view, states))])
@@ -284,9 +304,9 @@ class Stored:
             dirty |= loader.load(sources, self.below)
         return needed.joined
 
-    def _winners(self, networks: frozenset[str]) -> Iterator[Endpoint]:
+    def _winners(self, networks: frozenset[str], confined: frozenset[str]) -> Iterator[Endpoint]:
         records = Records()
-        for host in self.hosts:
+        for host in self.hosts.keys() - confined:
             records.host_up(host)
         for claim in self.claims:
             records.put(claim)

@@ -6,6 +6,7 @@ is drained, because it does not listen at that target.
 Rule 3: a container gets new connections while it is ready. A stopping container gets them only if no other
 backend does, because a refusal is certain otherwise.
 Rule 4: a user's changes stay: a port or health check changes only when its declaration does.
+Rule 5: a confined host's declaration counts only if there is no other.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -22,6 +23,7 @@ _RANK = {Readiness.READY: 2, Readiness.STOPPING: 1, Readiness.UNREADY: 0}
 def merged(backends: Iterable[Backend]) -> Declaration:
     """Return the merged declaration of the backends; it has no ports if none declares anything."""
     declarations = [each.declared for each in backends if each.declared is not None]
+    declarations = [declared for declared in declarations if not declared.is_confined] or declarations
     declarations.sort(key=lambda each: (_RANK[each.readiness], each.sequence), reverse=True)
     ports: dict[Number, ServicePort] = {}
     published: dict[Number, DeclaredPublication] = {}

@@ -1,5 +1,7 @@
 """The announcement of a port by its host, once packets can reach the port."""
 
+from collections.abc import Container
+
 import msgspec
 from msgspec.structs import replace
 
@@ -53,6 +55,23 @@ def with_backends(endpoint: Endpoint, view: View) -> Endpoint:
         elif declared is not None:
             services[backend.service] = _Membership(declared)
     return replace(endpoint, backends=msgspec.json.encode(services).decode()) if services else endpoint
+
+
+def granted_backends(endpoint: Endpoint, services: Container[str]) -> tuple[str, list[str]]:
+    """Return a confined host's `Endpoint.backends` within these services, and the others that it declares.
+
+    An entry without a declaration adds no backend, so it needs no grant.
+    """
+    try:
+        announced = msgspec.json.decode(endpoint.backends or "{}", type=dict[str, _Membership])
+    except (msgspec.DecodeError, Invalid, RecursionError):
+        return "", []
+    granted = {
+        id: replace(its, declared=its.declared and replace(its.declared, is_confined=True).publishing(()))
+        for id, its in announced.items()
+        if id in services or its.declared is None
+    }
+    return msgspec.json.encode(granted).decode() if granted else "", sorted(announced.keys() - granted.keys())
 
 
 def backends_of(endpoint: Endpoint) -> list[Backend | BackendHealth]:

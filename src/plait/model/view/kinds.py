@@ -9,6 +9,7 @@ from plait.model.container_dns import ContainerDns
 from plait.model.direct import DirectConnection
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.external import FIRST_SHARED_PORT, FloatingAddress, HostSnatAddresses, Publication
+from plait.model.grants import Confinement
 from plait.model.lookups import OnDemandNetwork, Question
 from plait.model.numbers import Space
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
@@ -129,6 +130,8 @@ def _of_port(port: Port) -> Iterator[Key]:
 
 
 def _of_network(network: Network) -> Iterator[Key]:
+    if network.physical is not None:
+        yield Key("external networks", "")
     if network.qos is not None:
         yield Key("limited", "network")
     if network.reach is not ReachMode.ALL:
@@ -225,6 +228,9 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     FloatingAddress: ViewKind("floating", "floating", _of_floating, owns_flows=True),
     Question: ViewKind("question", "question", owns_flows=True),
     DirectConnection: ViewKind("direct connection", "direct-connection", owns_flows=True, is_own=True),
+    Confinement: ViewKind(
+        "confinement", "confinement", lambda _: (Key("confinements", ""),), owns_flows=True
+    ),
     # Parts of endpoints.
     Port: ViewKind("port", "port", _of_port, is_of_endpoint=True),
     Attachment: ViewKind("attachment", sets=_by("ofport", "ofport"), is_of_endpoint=True),

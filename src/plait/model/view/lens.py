@@ -8,6 +8,7 @@ from plait.model.collectors import Collector
 from plait.model.direct import DirectConnection
 from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import AT_FLOATING, FloatingAddress, HostSnatAddresses, Publication, snat_ports
+from plait.model.grants import Confinement
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import AddressEntry, Group, Rule
 from plait.model.routers import Router, RouterInterface
@@ -419,6 +420,10 @@ class Lens:
 
     # -- external networks
 
+    def external_networks(self) -> tuple[Network, ...]:
+        """The physical networks that this host knows, sorted by id."""
+        return self._sorted(Network, Key("external networks", ""))
+
     def uplink(self, network: Network) -> int | None:
         """The switch's uplink port to a physical network; None if this host has no uplink to it."""
         uplinks = self.get(Uplinks, "")
@@ -474,6 +479,10 @@ class Lens:
     def here_is(self) -> str:
         """This host's name."""
         return self._view.host
+
+    def is_confined(self) -> bool:
+        """Whether other hosts take only packets from this host's own addresses."""
+        return self.get(Confinement, self._view.host) is not None
 
     def peer_port(self, host: str) -> int | None:
         """Return the switch's port that monitors another host; None if there is none."""

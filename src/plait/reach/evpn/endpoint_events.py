@@ -21,10 +21,10 @@ class EndpointEvents:
     `in_sync`: the networks whose endpoints the listener has received completely.
     """
 
-    def __init__(self, table: Table, vteps: Vteps) -> None:
+    def __init__(self, table: Table, vteps: Vteps, confined: frozenset[str] = frozenset()) -> None:
         self._table = table
         self._vteps = vteps
-        self._records = Records()
+        self._records = Records(confined)
         self._received: dict[str, dict[str, tuple[Endpoint, ...]]] = {}
         self._claims: dict[_Claim, dict[str, Endpoint]] = {}
         self._segments: dict[str, Segment] = {}

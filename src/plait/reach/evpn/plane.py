@@ -359,7 +359,7 @@ class EvpnReach:
         await self._is_tried.wait()
         if not self._was_connected:
             raise ReachUnavailable(f"GoBGP at {self._address} can't be reached")
-        endpoints = EndpointEvents(self.table, self.vteps)
+        endpoints = EndpointEvents(self.table, self.vteps, interest.confined)
         missed: frozenset[str] = frozenset()
         async with self._listeners.follow(interest) as listener:
             while True:

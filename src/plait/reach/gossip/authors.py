@@ -22,6 +22,8 @@ class Authors:
     def __init__(self, host: str, signer: Signer) -> None:
         self.host = host
         self.stored_keys: dict[str, bytes] = {}
+        self.confined_addresses: frozenset[str] = frozenset()
+        """Accusations have no signature, so those from these addresses are ignored."""
         self._signer = signer
 
     @property

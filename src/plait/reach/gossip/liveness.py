@@ -26,6 +26,7 @@ class Gossiped:
 
     `excused`: hosts that count although they may be dead, because their switches outlive their agents.
     `kept`: likewise, where gossip has missed the agent before its lease was seen to end.
+    `unproven`: hosts whose gossip may be another host's, so that their leases decide.
     """
 
     def __init__(self) -> None:
@@ -34,6 +35,7 @@ class Gossiped:
         self.dead: set[str] = set()
         self.excused: set[str] = set()
         self.kept: dict[str, LiveHost] = {}
+        self.unproven: set[str] = set()
 
     def excuse(self, name: str, leased: LiveHost | None) -> None:
         """Decide anew whether a host is excused; `leased` is its record by the leases.
@@ -99,6 +101,8 @@ class HostStates:
 
     def _living_record(self, name: str, now: float) -> LiveHost | None:
         leased = self._leased.get(name)
+        if name in self._gossiped.unproven:
+            return leased
         if name in self._gossiped.alive:
             return self._gossiped.records.get(name, leased)
         ignored_until = self._ignored_until.get(name)

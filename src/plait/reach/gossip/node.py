@@ -344,7 +344,8 @@ class Node:
     def _on_accusation(self, message: Accusation, address: str, now: float) -> None:
         self._check(message.version, now)
         if message.target != self.host:
-            self._accused(message, now)
+            if address.rpartition(":")[0] not in self.know.authors.confined_addresses:
+                self._accused(message, now)
         elif self._is_in and not self._has_parted:
             if message.version >= self.know.cards.get(self.host).version:
                 self._detector.accused()

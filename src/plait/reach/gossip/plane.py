@@ -11,13 +11,15 @@ Rule 3: beside the store, a host is `Covered` in a network once its whole log is
 while its agent restarts or is dead, because its stored records get no better meanwhile.
 Rule 4: a host that keeps its lease but does not gossip is left to the store: its gossip port may be blocked.
 Rule 5: so is a host on the other side of a split cluster (`stores.py`).
+Rule 6: while a host is confined, so is each host whose key the store has not named, because the confined one
+may have made it up.
 """
 
 import asyncio
 import errno
 import logging
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import aclosing
 
 import structlog
@@ -38,7 +40,7 @@ from plait.reach.api import (
     Withdrawn,
     unlike,
 )
-from plait.reach.gossip.authors import Authors
+from plait.reach.gossip.authors import SIGNS, Authors
 from plait.reach.gossip.identity import identity
 from plait.reach.gossip.key_ring import KeyRing
 from plait.reach.gossip.knowledge import CLUSTER, Changed, Closed, Complete, Down, Event, Up, Whole
@@ -122,6 +124,9 @@ class GossipReach:
         self._stores = FollowedStores()
         self._foreign: frozenset[str] = frozenset()
         self._left_to_store: set[str] = set()
+        self._leased_keys: dict[str, bytes] = {}
+        self._lasting_keys: dict[str, bytes] = {}
+        self._has_confined = False
         self.on_foreign: Callable[[frozenset[str]], None] = lambda hosts: None
         """Gets the live hosts of rule 5."""
         self.living = GossipLiving(leased, grace_s=options.grace_s, on_leased=self._leases_changed)
@@ -222,14 +227,35 @@ class GossipReach:
             self._describe(STORE, record)
         self._find_foreign_hosts()
 
+    def distrust(self, confined: Mapping[str, str], keys: Mapping[str, str]) -> None:
+        """Set the confined hosts' addresses, and the public keys that outlast leases; both by host."""
+        self._has_confined = bool(confined)
+        self._lasting_keys = {host: bytes.fromhex(key) for host, key in keys.items() if key}
+        self._authors.confined_addresses = frozenset(confined.values())
+        self._keys_changed()
+
+    def _keys_changed(self) -> None:
+        self._authors.stored_keys = self._lasting_keys | self._leased_keys
+        if self._has_confined or self.living.gossiped.unproven:
+            self._find_foreign_hosts()
+
+    def _unproven_hosts(self) -> set[str]:
+        """Return the hosts of rule 6."""
+        cards = {} if self.gossip.node is None else self.gossip.node.know.cards.logs
+        doubted = cards.keys() - {self.host} if self._has_confined else ()
+        return {host for host in doubted if cards[host].get(SIGNS) != self._authors.stored_keys.get(host)}
+
     def _find_foreign_hosts(self) -> None:
-        alive = self.living.gossiped.alive
+        gossiped = self.living.gossiped
+        gossiped.unproven = self._unproven_hosts()
+        alive = gossiped.alive - gossiped.unproven
         self._foreign = self._stores.foreign_hosts(alive)
         self._leave_to_store()
         self.on_foreign(self._foreign & alive)
 
     def _leave_to_store(self) -> None:
-        before, self._left_to_store = self._left_to_store, self._overdue | self._foreign
+        before = self._left_to_store
+        self._left_to_store = self._overdue | self._foreign | self.living.gossiped.unproven
         for host in before ^ self._left_to_store:
             self._check_cover(host)
             self._stop_keeping(host)
@@ -258,9 +284,8 @@ class GossipReach:
         before, self._excused = self._excused, frozenset(self.living.gossiped.excused)
         for host in sorted(before | self._excused):
             self._count_records(host)
-        self._authors.stored_keys = {
-            host.name: bytes.fromhex(host.public_key) for host in hosts if host.public_key
-        }
+        self._leased_keys = {host.name: bytes.fromhex(host.public_key) for host in hosts if host.public_key}
+        self._keys_changed()
         self.set_seeds({*self._options.seeds, *(joined(host.vtep, self._options.port) for host in hosts)})
 
     def appear(self, here: LiveHost) -> None:
@@ -349,6 +374,7 @@ class GossipReach:
 
     async def events(self, interest: Interest) -> AsyncGenerator[ReachEvent, None]:
         """See `Reach.events`. Never ends by itself."""
+        self._mark_changed(self._records.set_apart(interest.confined))
         listener = _Listener()
         self._listeners.add(listener)
         changes = asyncio.create_task(_wake_on_change(interest, listener))
@@ -443,6 +469,7 @@ class GossipReach:
                     self._unread[topic, owner, key] = value
                 case Changed(_, owner, key, value):
                     self._check_cover(owner)
+                    have_stores_changed |= key == SIGNS
                     if key == HOST:
                         self._host_changed(owner, value)
                     elif key == STORE and owner != self.host:

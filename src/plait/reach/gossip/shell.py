@@ -44,6 +44,7 @@ class Gossip:
         self._timing = timing
         self._on_events = on_events
         self._sockets = GossipSockets(self._receive, self._refuse)
+        self._sockets.is_doubted = lambda source: source in authors.confined_addresses
         self._alarm: asyncio.TimerHandle | None = None
         self._logged: set[tuple[str, str]] = set()
 

@@ -10,6 +10,7 @@ from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
 from plait.model.codec import encode
 from plait.model.entities import Entity, LiveHost
+from plait.model.grants import Confinement
 from plait.model.routers import Router
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
@@ -39,6 +40,7 @@ async def both_views(store: Store, name: str) -> tuple[View, View]:
 
 
 def test_a_command_loads_every_kind_of_record_as_the_agent_does(world: World) -> None:
+    world.in_store(lambda store: store.commit((), [Put(keys.confined("h9"), encode(Confinement(host="h9")))]))
     read, followed = world.in_store(lambda store: both_views(store, "h1"))
 
     assert records(read) == records(followed)

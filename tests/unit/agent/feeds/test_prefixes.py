@@ -226,7 +226,7 @@ async def test_feed_does_not_watch_records_that_concern_only_other_hosts() -> No
         await host.settled()
         assert host.watched() == {
             keys.bound.prefix("h1"), keys.HOSTS, keys.network.folder("n1"), keys.router.folder("r"),
-            keys.group.folder("g"), keys.address_group.folder("a"),
+            keys.group.folder("g"), keys.address_group.folder("a"), keys.CONFINED,
         }  # fmt: skip
         asked, changes = host.store.asked.copy(), host.engine.changes
         theirs = msgspec.structs.replace(port("q", "n2", groups=("h",)), host="h2")

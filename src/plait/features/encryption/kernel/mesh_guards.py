@@ -16,6 +16,7 @@ Source: ip-route(8); nft(8); ip-xfrm(8); Linux, ip-sysctl.rst, `disable_policy`.
 
 import re
 import socket
+from collections.abc import Sequence
 from contextlib import suppress
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -56,8 +57,12 @@ class MeshGuards:
         if path.address not in blocked_addresses(path.network):
             run("ip", "xfrm", "policy", "update", "dst", path.address, "dir", "in", "action", "block")
 
-    def ensure_table(self) -> None:
-        """Write the table, unless it is intact. Raises NamespaceUnusable."""
+    def refused(self) -> dict[str, int]:
+        """Return the packets of each confined address that the table has dropped since it was written."""
+        return self._table.counted()
+
+    def ensure_table(self, of_confined: Sequence[str] = ()) -> None:
+        """Write the table, with these further rules, unless it is intact. Raises NamespaceUnusable."""
         path = self._path
         own = f'{{ "lo", "{path.entry}", "{path.detour}" }}'
         # The source is part of the rule, because a VPN of the host may have other addresses of the prefix.
@@ -65,7 +70,7 @@ class MeshGuards:
         come = f"ip daddr {path.address} iifname != {own} drop"
         try:
             self._table.ensure(
-                nftables.chain("come", [come], hook="filter hook prerouting priority raw"),
+                nftables.chain("come", [come, *of_confined], hook="filter hook prerouting priority raw"),
                 nftables.chain("leave", [leave], hook="filter hook postrouting priority filter"),
             )
         except NamespaceUnusable as error:

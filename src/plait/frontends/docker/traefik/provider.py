@@ -25,6 +25,7 @@ from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.faults import Fault, FaultKind
+from plait.model.grants import Confinement
 from plait.model.host_uplink import version_of
 from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport, option
 from plait.net import dockerd
@@ -214,6 +215,11 @@ class TraefikProvider(Part):
         offers = [(host, offer) for host, report in self._reports().items() for offer in report.offers]
         offers += self._records.notes(_SERVED, list[tuple[str, TraefikOffer]]).get(proxy.name, ())
         offers = [(host, offer) for host, offer in offers if host != here]
+        # A confined host's labels are granted by the alias that is their digest.
+        confined = view.ids(Confinement)
+        offers = [
+            (host, one) for host, one in offers if host not in confined or one.alias == one.labels.alias
+        ]
         offers += ((here, offer) for offer in self._offers(proxy.networks))
         served = {}
         for host, offer in offers:
