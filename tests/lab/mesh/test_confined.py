@@ -150,6 +150,7 @@ def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("plait.lab.host.plait_command", lambda: str(command))
             lab.host("h2").start_agent(reach=request.param)
+        lab.host("h1").start_agent(reach=request.param, docker=True)
         lab.start_agents(reach=request.param)
         yield Scene(lab)
 

@@ -6,13 +6,15 @@ Rule 3: it never wins a port id or a MAC against an unconfined host, whatever it
 confined hosts, a stored port wins, and then the endpoint that the view has.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.dns_names import names_of_port
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Transport
 from plait.model.flooding import RESERVED
 from plait.model.grants import Confinement, NetworkGrant
@@ -90,13 +92,15 @@ def screen(view: View, announced: Iterable[Endpoint]) -> Screened:
         if refusal := ungranted(confinement, network, ips) or taken.take(replace(endpoint, ips=ips), grant):
             excesses = [refusal]
         else:
-            screened.endpoints[endpoint.port], excesses = _within(grant, endpoint, ips)
+            screened.endpoints[endpoint.port], excesses = _within(grant, endpoint, ips, taken.names)
         if excesses:
             screened.excesses.setdefault(endpoint.host, []).extend(excesses)
     return screened
 
 
-def _within(grant: NetworkGrant, endpoint: Endpoint, ips: tuple[str, ...]) -> tuple[Endpoint, list[str]]:
+def _within(
+    grant: NetworkGrant, endpoint: Endpoint, ips: tuple[str, ...], taken: Container[str]
+) -> tuple[Endpoint, list[str]]:
     """Return the granted part of an endpoint, and the rest in words. A field that is not named is lost."""
     backends, services = granted_backends(endpoint, grant.services)
     granted = Endpoint(
@@ -108,7 +112,7 @@ def _within(grant: NetworkGrant, endpoint: Endpoint, ips: tuple[str, ...]) -> tu
         sequence=endpoint.sequence,
         multicast=tuple(group for group in endpoint.multicast if group not in RESERVED),
         groups=tuple(filter(grant.has_group, endpoint.groups)),
-        names=tuple(filter(grant.has_name, endpoint.names)),
+        names=tuple(name for name in endpoint.names if _may_have(grant, name, taken)),
         backends=backends,
     )
     return granted, [
@@ -120,6 +124,11 @@ def _within(grant: NetworkGrant, endpoint: Endpoint, ips: tuple[str, ...]) -> tu
         *(f"MAC {mac}" for _, mac in endpoint.macs),
         *(["the packets to unknown addresses"] if granted.multicast != endpoint.multicast else []),
     ]
+
+
+def _may_have(grant: NetworkGrant, name: str, taken: Container[str]) -> bool:
+    """A container's id needs no grant, so it counts only if no container of an unconfined host has it."""
+    return grant.has_name(name) and not (name.lower() in taken and NetworkGrant().has_name(name))
 
 
 class _Taken:
@@ -137,6 +146,12 @@ class _Taken:
             for record in view.all(type)
             for _, port in kind.ports(record)
         }
+
+    @cached_property
+    def names(self) -> set[str]:
+        """The DNS names of this host's ports, and of unconfined hosts' endpoints."""
+        others = (one.names for one in self._view.all(Endpoint) if one.host not in self._confined)
+        return set[str]().union(*others, *map(names_of_port, self._view.all(Port)))
 
     def take(self, endpoint: Endpoint, grant: NetworkGrant) -> str:
         """Note an endpoint's values, or return the one that is taken."""

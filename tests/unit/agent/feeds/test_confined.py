@@ -89,6 +89,12 @@ def test_the_owner_of_a_port_wins_in_any_order(field: str, is_owner_confined: bo
         assert (receiver.endpoints, receiver.faults) == ({OTHER}, "")
 
 
+def test_it_shares_a_granted_name_but_no_other_containers_id() -> None:
+    other = replace(OTHER, names=("web", "b" * 12))
+    receiver = Receiver(H2, replace(OWN, names=("web", "a" * 12, "B" * 12)), other)
+    assert receiver.endpoints == {replace(OWN, names=("web", "a" * 12)), other}
+
+
 def test_it_cannot_take_the_place_of_a_backend_whose_host_is_down() -> None:
     backend = Backend(service="db", port="other", network="n", ips=OTHER.ips, slots=(0,))
     assert Receiver(H2, replace(OWN, port="other"), backend).endpoints == set()
