@@ -33,11 +33,12 @@ _CHALLENGES_PORT = 8080
 _FAIL = {"handle": [{"handler": "static_response", "status_code": "{http.error.status_code}"}]}
 """An error that a site's own routes don't answer keeps its status."""
 _FORGEABLE = [
-    "Forwarded",
+    "forwarded",
     # CGI and WSGI read "_" as "-". Caddy replaces the usual spellings itself.
-    *(f"X{a}Forwarded{b}{word}" for a, b in ("_-", "-_", "__") for word in ("For", "Host", "Proto")),
-    *(f"X{a}Real{b}Ip" for a, b in product("-_", repeat=2) if "_" in a + b),
+    *(f"x{a}forwarded{b}{word}" for a, b in ("_-", "-_", "__") for word in ("for", "host", "proto")),
+    *(f"x{a}real{b}ip" for a, b in product("-_", repeat=2) if "_" in a + b),
 ]
+"""In lower case, because Caddy would convert them for each request."""
 _REPEATABLE = {"method": ["GET", "HEAD"], "header": {"Content-Length": None}}
 """The requests that are sent again if a backend closes a reused connection (Go's `Request.isReplayable`)."""
 _POOL = "{plait_pool}"
@@ -240,7 +241,9 @@ class Configuration:
     def _forward(self, name: str, route: Route, dials: Sequence[str], transport: Json) -> Json:
         """While two releases have different ports, half the backends may refuse, and a try takes a second."""
         client = "{http.vars.client_ip}" if self._finds_clients else "{http.request.remote.host}"
-        headers = {"X-Real-Ip": [client], "Host": ["{http.request.hostport}"]}
+        headers = {"X-Real-Ip": [client]}
+        if "tls" in transport:  # Newer releases would send the backend's address.
+            headers["Host"] = ["{http.request.hostport}"]
         handler: Json = {
             "handler": "reverse_proxy",
             "upstreams": [{"dial": dial} for dial in dials],
