@@ -3,6 +3,8 @@
 import os
 import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 from tests.net.conftest import run
@@ -33,6 +35,14 @@ def listen(address: str, port: int) -> socket.socket:
     return inside(
         NAMESPACE, lambda: socket.create_server((address, port), family=family, dualstack_ipv6=is_v6)
     )
+
+
+def test_a_worker_thread_returns_from_a_namespace_also_after_an_error() -> None:
+    where = partial(os.readlink, "/proc/thread-self/ns/net")
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(inside, NAMESPACE, where).result() == inside(NAMESPACE, where) != where()
+        assert isinstance(pool.submit(inside, NAMESPACE, lambda: 1 / 0).exception(), ZeroDivisionError)
+        assert pool.submit(where).result() == where()
 
 
 class Host:

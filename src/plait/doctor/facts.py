@@ -179,7 +179,7 @@ async def gather_local(config: Config, living: Iterable[LiveHost], reader: Datab
     """As `gather`, for the agent itself, which knows the `living` hosts: ask neither store nor agent."""
     hosts = {each.name: each for each in living}
     address, database, vswitchd = await asyncio.gather(
-        _answer(asyncio.to_thread(underlay_address, config.underlay_address, config.store)),
+        _answer(_address(config)),
         _answer(reader.read(config)),
         _answer(_version(config)),
     )
@@ -200,6 +200,10 @@ async def _answer(question: Awaitable[T]) -> T | Exception:
         return TimeoutError(f"no answer within {PATIENCE_S:g} s")
     except FAILURES as failure:
         return failure
+
+
+async def _address(config: Config) -> str:
+    return config.underlay_address or await asyncio.to_thread(underlay_address, None, config.store)
 
 
 async def _cluster(config: Config) -> Cluster:

@@ -75,8 +75,7 @@ class SelfChecks(Part):
 
     async def _examine(self) -> list[tuple[str, Fault]]:
         try:
-            config = await asyncio.to_thread(self._load)
-            facts = await gather_local(config, self._engine.view.all(LiveHost), self._database)
+            facts = await gather_local(self._load(), self._engine.view.all(LiveHost), self._database)
         except ConfigError as refusal:
             return [("options", OPTIONS_REFUSED.quoting(refusal, after="its options are invalid, "))]
         except Exception as error:  # A broken host may answer anything, and the agent has to go on.

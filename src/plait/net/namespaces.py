@@ -83,12 +83,15 @@ def _netns(action: str, name: str) -> list[str]:
 
 
 def inside(name: str | Path, work: Callable[[], T]) -> T:
-    """Return the result of `work`, run by a thread of its own in the namespace; the caller's stays out.
+    """Return the result of `work`, run in the namespace.
 
-    The namespace of a process is at `/proc/<pid>/ns/net`.
+    The namespace of a process is at `/proc/<pid>/ns/net`. That is its main thread's, which therefore stays
+    out, and starts another thread.
 
     Raises OSError where it can't be entered, NoSuchNamespace, and whatever `work` raises.
     """
+    if threading.current_thread() is not threading.main_thread():
+        return _visit(name, work)
     results: list[T] = []
     errors: list[BaseException] = []
 
@@ -113,11 +116,25 @@ def enter(name: str | Path) -> None:
         raise NoSuchNamespace(f"network namespace {name} does not exist")
     fd = os.open(NAMED / name, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        if _libc.setns(fd, CLONE_NEWNET):
-            number = ctypes.get_errno()
-            raise OSError(number, f"can't enter network namespace {name}: {os.strerror(number)}")
+        _move_thread(fd, name)
     finally:
         os.close(fd)
+
+
+def _visit(name: str | Path, work: Callable[[], T]) -> T:
+    with open("/proc/thread-self/ns/net", "rb", buffering=0) as home:
+        _move_thread(home.fileno(), name)  # A thread that may not return must not leave.
+        enter(name)
+        try:
+            return work()
+        finally:
+            _move_thread(home.fileno(), "of the host")
+
+
+def _move_thread(descriptor: int, name: str | Path) -> None:
+    if _libc.setns(descriptor, CLONE_NEWNET):
+        number = ctypes.get_errno()
+        raise OSError(number, f"can't enter network namespace {name}: {os.strerror(number)}")
 
 
 def run(*command: str, lines: str = "", may_fail: bool = False) -> None:
