@@ -4,7 +4,7 @@
 
 Claims: at most 1.25 % of a core and 46 wake-ups a second, on one of three hosts with 10 containers.
 
-CPU time includes the programs that the agent runs, and the goal for wake-ups gRPC's threads. With
+CPU time includes the programs that the agent runs, and wake-ups include gRPC's threads. With
 `--earlier`, the agents of that commit rest in the same seconds, in a lab of their own. `bench/footprint`
 measures an installed host.
 """
@@ -28,8 +28,7 @@ from frame.record import Record
 PLAIT = "Plait"
 GOALS = {
     "CPU": ("% core", at_most(1.25)),
-    "wake-ups": ("1/s", None),
-    "wake-ups, with gRPC": ("1/s", at_most(46)),
+    "wake-ups": ("1/s", at_most(46)),
 }
 SETTLES_S = 10
 
@@ -37,8 +36,7 @@ SETTLES_S = 10
 def used(agent: int) -> dict[str, float]:
     return {
         "CPU": 100 * cpu_with_children_s(agent),
-        "wake-ups": wake_ups(agent, of_python=True),
-        "wake-ups, with gRPC": wake_ups(agent),
+        "wake-ups": wake_ups(agent),
     }
 
 

@@ -16,9 +16,8 @@ from plait.lab.outside import FAR_V4
 from plait.store import keys
 
 BURST_COMMITS = 25
-WAKE_UPS_PER_S = 46
-"""Of the threads that run Python."""
-_OF_GRPC = re.compile(r"Name:\s+(grpc|event_engine|lifeguard)")
+WAKE_UPS_PER_S = 56
+"""Of all threads: a tenth above the usual count. The goal of `bench/run idle` is lower."""
 
 
 def twenty_services(engine: Engine, *, on_plait: bool) -> Path:
@@ -52,11 +51,7 @@ def commits(lab: Lab) -> int:
     return lab.frontend.run(lambda intent: intent.store.get([keys.STORE_IDENTITY])).revision
 
 
-def wake_ups(pid: int, *, of_python: bool = False) -> int:
-    """Return how often the threads of a process have gone to sleep so far. Source: proc(5).
-
-    `of_python`: without the threads of gRPC's library, which poll by themselves.
-    """
+def wake_ups(pid: int) -> int:
+    """Return how often the threads of a process have gone to sleep so far. Source: proc(5)."""
     statuses = (status.read_text() for status in Path(f"/proc/{pid}/task").glob("*/status"))
-    counted = (status for status in statuses if not (of_python and _OF_GRPC.match(status)))
-    return sum(int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0]) for status in counted)
+    return sum(int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0]) for status in statuses)

@@ -28,9 +28,11 @@ def are_reported(lab, ports: int) -> bool:
 
 def test_the_agent_wakes_seldom_in_a_quiet_minute(cluster):
     agent = cluster[0].host("h1").agent.id.pid
-    before = wake_ups(agent, of_python=True)
+    before = wake_ups(agent)
     time.sleep(60)
-    assert (wake_ups(agent, of_python=True) - before) / 60 <= WAKE_UPS_PER_S
+    per_s = (wake_ups(agent) - before) / 60
+    print(f"{per_s:.1f} wake-ups a second")
+    assert per_s <= WAKE_UPS_PER_S
 
 
 def test_compose_up_of_twenty_services_takes_few_commits(cluster):
