@@ -5,6 +5,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypedDict
 
@@ -148,7 +149,9 @@ async def bound_ports(store: Store) -> BoundPorts:
 
 def _current_status(reported: Item | None, port: Item) -> PortStatus | None:
     """Return a port's status, unless the port has moved since."""
-    status = None if reported is None else decode(PortStatus, reported.value)
+    status = None
+    with suppress(Invalid):  # Its host may have written anything.
+        status = None if reported is None else decode(PortStatus, reported.value)
     return status if status is not None and status.sequence == _decode_sequence(port.value) else None
 
 

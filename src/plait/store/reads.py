@@ -10,7 +10,8 @@ from typing import TypeVar
 
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import Entity
+from plait.model.entities import Endpoint, Entity, Health, LiveHost, PortStatus
+from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision
 
 E = TypeVar("E", bound=Entity)
@@ -57,10 +58,32 @@ def with_revisions(kind: type[E], items: Items) -> list[tuple[E, Revision]]:
 
 
 def readable(kind: type[E], items: Items) -> Iterator[E]:
-    """Yield the records that can be decoded."""
-    for item in items.values():
-        with suppress(Invalid):
-            yield decode(kind, item.value)
+    """Yield the records that can be decoded, except those that a host has written about another one."""
+    for key, item in items.items():
+        if (record := reported(kind, key, item.value)) is not None:
+            yield record
+
+
+def reported(kind: type[E], key: str, value: bytes | None) -> E | None:
+    """As `readable`, for one record. A host may write any bytes to its own keys, and only to those."""
+    with suppress(Invalid):
+        if value is not None and _own_key(record := decode(kind, value)) in (None, key):
+            return record
+    return None
+
+
+def _own_key(record: Entity) -> str | None:
+    """Return the key of a record that a host writes about itself."""
+    match record:
+        case LiveHost():
+            return keys.host(record.name)
+        case Health():
+            return keys.health(record.host)
+        case PortStatus():
+            return keys.status(record.host, record.port)
+        case Endpoint():
+            return keys.reach(record.network, record.port, record.host)
+    return None
 
 
 def below(items: Items, prefix: str) -> Items:

@@ -14,7 +14,7 @@ from plait.model.pool import AgentlessHost, Controller
 from plait.model.reachability import HostReachability
 from plait.store import keys
 from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
-from plait.store.reads import as_read, below, readable
+from plait.store.reads import as_read, below, readable, reported
 
 _PREFIXES = (keys.INVENTORY, keys.HOSTS, keys.HEALTH, keys.EXITS)
 
@@ -139,8 +139,8 @@ def _state(
 ) -> HostState:
     return HostState(
         host=Host(name=name) if inventory is None else decode(Host, inventory),
-        live=None if live is None else decode(LiveHost, live),
-        health=None if health is None else decode(Health, health),
+        live=reported(LiveHost, keys.host(name), live),
+        health=reported(Health, keys.health(name), health),
         exits=tuple(decode(HostSnatAddresses, each) for each in exits),
         agentless=pool.hosts.get(name),
         controller=pool.claims.get(name),

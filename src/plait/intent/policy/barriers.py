@@ -18,13 +18,12 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
-from plait.model.codec import decode
 from plait.model.entities import CONFIRMS, Health, LiveHost, Port
 from plait.model.policy import AddressGroup, Group, Memberships
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow
-from plait.store.reads import portions, read_objects
+from plait.store.reads import portions, read_all, read_objects, readable, reported
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
@@ -155,15 +154,16 @@ async def _hosts_of(store: Store, group: Group) -> set[str]:
 
 
 async def _with_older_agents(store: Store, hosts: set[str]) -> list[str]:
-    living = await read_objects(store, LiveHost, map(keys.host, hosts))
+    living = readable(LiveHost, await read_all(store, map(keys.host, hosts)))
     return sorted(host.name for host in living if CONFIRMS not in host.abilities)
 
 
 def _reports(news: Followed) -> list[Health]:
     match news:
         case Full(_, items):
-            return [decode(Health, value) for value in items.values()]
+            reports = [reported(Health, key, value) for key, value in items.items()]
         case Changes(_, changes):
-            return [decode(Health, change.value) for change in changes if change.value is not None]
+            reports = [reported(Health, change.key, change.value) for change in changes]
         case _:
-            return []
+            reports = []
+    return list(filter(None, reports))

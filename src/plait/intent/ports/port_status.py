@@ -4,11 +4,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 from plait.intent.lookup import names
-from plait.model.codec import decode
 from plait.model.entities import LiveHost, Port, PortState, PortStatus
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Reader, Store
-from plait.store.reads import read_all, read_objects
+from plait.store.reads import read_all, read_objects, readable, reported
 
 
 async def port_statuses(store: Reader, ports: Sequence[Port]) -> dict[str, PortStatus]:
@@ -18,9 +17,11 @@ async def port_statuses(store: Reader, ports: Sequence[Port]) -> dict[str, PortS
         found = (await store.snapshot(keys.STATUSES)).items
     else:
         found = (await store.get(list(wanted))).items if wanted else {}
-    statuses = {key: decode(PortStatus, found[key].value) for key in wanted if key in found}
+    statuses = {key: reported(PortStatus, key, found[key].value) for key in wanted if key in found}
     return {
-        wanted[key].id: status for key, status in statuses.items() if status.sequence == wanted[key].sequence
+        wanted[key].id: status
+        for key, status in statuses.items()
+        if status and status.sequence == wanted[key].sequence
     }
 
 
@@ -33,9 +34,9 @@ async def parents_of(store: Reader, ports: Sequence[Port]) -> dict[str, Port]:
 
 async def read_statuses(store: Store, ports: Iterable[Port]) -> dict[str, PortStatus]:
     """Return the status that each port's host reports, by port id."""
-    wanted = {keys.status(port.host, port.id): port.id for port in ports if port.host is not None}
-    found = await read_all(store, list(wanted))
-    return {wanted[key]: decode(PortStatus, item.value) for key, item in found.items()}
+    wanted = (keys.status(port.host, port.id) for port in ports if port.host is not None)
+    found = await read_all(store, wanted)
+    return {status.port: status for status in readable(PortStatus, found)}
 
 
 def state_of(

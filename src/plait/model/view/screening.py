@@ -18,6 +18,7 @@ from plait.model.dns_names import names_of_port
 from plait.model.entities import Endpoint, LiveHost, Network, Port, ReachMode, Transport
 from plait.model.flooding import RESERVED
 from plait.model.grants import Confinement, NetworkGrant
+from plait.model.mesh import INTERNET_MTU_BYTES
 from plait.model.routers import RouterInterface
 from plait.model.services import Backend, Service
 from plait.model.tunnels import DEFAULT_PORTS
@@ -212,7 +213,7 @@ def believed(host: LiveHost, confinement: Confinement) -> LiveHost:
     """Return a confined host's live record without the fields that would change other hosts' traffic."""
     return replace(
         host,
-        underlay_mtu_bytes=max(host.underlay_mtu_bytes, confinement.underlay_mtu_bytes or 0),
+        underlay_mtu_bytes=max(host.underlay_mtu_bytes, confinement.underlay_mtu_bytes or INTERNET_MTU_BYTES),
         other_vtep="",
         direct=None,
         sends_also_to=(),

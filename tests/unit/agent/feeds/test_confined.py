@@ -9,9 +9,13 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.confined import ScreenedEndpoints
+from plait.diagnose.status import overview
 from plait.features.encryption.identities import Identities
+from plait.intent.cluster.host_states import host_states
+from plait.intent.lookup.reading import read_of_host
 from plait.intent.services.merging import merged
-from plait.model.entities import Endpoint, LiveHost, Network, ReachMode
+from plait.model.codec import encode
+from plait.model.entities import Endpoint, Health, LiveHost, Network, ReachMode
 from plait.model.grants import Confinement, NetworkGrant
 from plait.model.mesh import MeshHost
 from plait.model.policy import Protocol
@@ -22,6 +26,9 @@ from plait.model.view.records import Change
 from plait.model.view.screening import objection_to
 from plait.model.view.view import View
 from plait.reach.records import apart
+from plait.store import keys
+from plait.store.api import Put
+from plait.store.memory import MemoryStore
 from plait.store.view_loader import ConfinedSource, ViewLoader
 
 NETWORK = Network(id="n", name="n", vni=1)
@@ -152,3 +159,14 @@ def test_it_is_no_peer_at_another_address_in_the_mesh() -> None:
     identities.confined = {"h2": H2.mesh_address}
     identities.decide(here)
     assert (identities.accepted, list(identities.refused)) == ({}, ["h2"])
+
+
+@pytest.mark.parametrize("is_readable", [False, True])
+async def test_commands_believe_no_record_of_its_about_another_host(is_readable: bool) -> None:
+    store, h1 = MemoryStore(), LiveHost(name="h1", vtep="198.19.0.1")
+    forged = {keys.host("h2"): replace(h1, vtep=H2.mesh_address), keys.health("h2"): Health(host="h1")}
+    writes = [Put(key, encode(record) if is_readable else b"{") for key, record in forged.items()]
+    await store.commit([], [Put(keys.host("h1"), encode(h1)), *writes])
+    assert (await read_of_host(store, "h1")).hosts == {"h1": h1}
+    assert [(state.live, state.health) for state in await host_states(store)] == [(h1, None), (None, None)]
+    assert "h2" in [problem.name for problem in (await overview(store)).verdict]
