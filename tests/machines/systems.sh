@@ -78,8 +78,8 @@ build_released_package() { # The package of commit $released, from which the hos
     say "building the package of commit $released"
     mkdir -p "$tree"
     git archive "$released" | tar x -C "$tree"
-    # It is built with today's tools, whose environment would also give it today's version.
-    sed -i "s/^version=.*/version=$(sed -n 's/^version = //p' "$tree/pyproject.toml")/" "$tree/scripts/deb"
+    # It is built with today's tools, whose environment would also give it today's version. ~0 sorts before any date.
+    sed -i "s/^version=.*/version=$(sed -n 's/^version = //p' "$tree/pyproject.toml")~0/" "$tree/scripts/deb"
     ln -sfn "$PWD/.venv" "$tree/.venv"
     ln -sf /bin/true "$tree/scripts/setup"
     PYTHONPATH=$tree/src "$tree/scripts/deb"

@@ -56,10 +56,13 @@ def test_a_split_project_is_guarded_after_the_upgrade_and_deploys_and_moves_back
     h1.move()
     assert (h1.running(), h2.note()) == (before[0], "kept")
 
-    # Compose 2.31 and newer return to a bridge here, where the agent stops the database.
-    said = h2.run("sh", "-c", "docker compose -f compose.yaml up -d || true")
-    assert "belongs to h1" in said or h2.drivers() == {"bridge"}
-    wait_until(lambda: "db" not in h2.running(), "no second database runs")
+    # Compose 2.31 and newer remove the network at the first `up`, and older ones at `down`.
+    for _ in range(2):
+        assert "belongs to h1" in h2.compose("--file=compose.yaml", "up", "-d", code=1)
+        assert h2.engine.ask("GET", "/containers/notes-db-1/json")["State"]["StartedAt"].startswith("0001")
+        h2.compose("up", "-d")
+        assert (h2.drivers(), h2.note()) == ({"plait"}, "kept")
+        h2.compose("--file=compose.yaml", "down")
     for folder in (h2, h1):
         folder.move("--undo")
         assert (folder.files(), "plait" in folder.drivers()) == (NOTES, False)

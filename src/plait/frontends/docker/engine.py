@@ -248,8 +248,15 @@ class ListedNetwork(_ListedObject, frozen=True, kw_only=True):
 
     name: str
     labels: dict[str, str] | None = None
+    options: dict[str, str] | None = None
     internal: bool = False
+    attachable: bool = False
+    driver: str = ""
     scope: str = ""
+
+    @property
+    def compose_project(self) -> str:
+        return (self.labels or {}).get("com.docker.compose.project", "")
 
 
 class _ServiceSpec(_EngineObject, frozen=True, kw_only=True):

@@ -82,6 +82,8 @@ class PlacementGuard:
 
     def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue) -> None:
         self.on_change: Callable[[], None] = lambda: None
+        self.on_records: Callable[[], None] = lambda: None
+        """Is called when the result of `split_by_file` may have changed."""
         self._site, self._engine, self._queue = site, engine, queue
         self._host, self._records = site.config.host, site.own.records
         self._moved = self._records.notes(_NOTES, MovedProject)
@@ -103,6 +105,11 @@ class PlacementGuard:
         self._queue.add(moved.project, self._take_over)
         self._read_records()
         self.on_change()
+
+    def split_by_file(self) -> dict[str, Application]:
+        """Return the applications with other hosts that an earlier release has moved here, by name."""
+        stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
+        return {application.name: application for application in stored if application.hosts - {self._host}}
 
     async def check_start(self, docker: DockerNetwork, endpoint: str) -> None:
         """Raise Invalid if an endpoint is that of another host's service. Raises StoreError, too."""
@@ -130,6 +137,7 @@ class PlacementGuard:
             return [SERVICE_MISPLACED(state="was stopped", hosts=refusal.hosts, **named)] if refusal else []
         moved = self._moved.get(origin.project)
         projects = [self._projects.get(joined.network_id, "") for joined in container.joined]
+        is_on_plait = bool(projects) and all(projects)
         projects.append(moved.placed_in if moved else "")
         if moved and not moved.placed_in:
             self._queue.add(moved.project, self._take_over)
@@ -143,8 +151,14 @@ class PlacementGuard:
                     await self._engine.stop(id)
             return [SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)]
         if moved and origin.service in moved.services and not origin.has_override:
-            return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
+            application = self._application(moved)
+            if not (is_on_plait and application and origin.service in application.services_of(self._host)):
+                return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
         return []
+
+    def _application(self, moved: MovedProject) -> Application | None:
+        stored = self._records.find_all(Application, keys.placement.prefix())
+        return next((a for a in stored if (a.project, a.name) == (moved.placed_in, moved.project)), None)
 
     def _refusal(self, origin: _Composed, projects: Iterable[str]) -> _Refusal | None:
         moved = self._moved.get(origin.project)
@@ -182,6 +196,7 @@ class PlacementGuard:
                 key = application.project, application.name, service.name
                 since = before[key].since if key in before else time.time()
                 self._refusals[key] = _Refusal(", ".join(service.hosts), since)
+        self.on_records()
         if self._refusals != before:
             self.on_change()
 

@@ -21,7 +21,7 @@ none. Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNet
 
 import random
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from functools import partial
 
@@ -144,10 +144,12 @@ class DockerNetworks:
         """Ids of those with a label meant to filter containers: Docker passes no labels to drivers."""
         self.ignored_labels: dict[str, str] = {}
         """Another label that is meant as an option of Plait's, by the id of its network."""
+        self.on_listed: Callable[[Collection[ListedNetwork]], None] = lambda _: None
 
-    def know(self, listed: Iterable[ListedNetwork]) -> None:
+    def know(self, listed: Collection[ListedNetwork]) -> None:
         """Take over the names and labels of all networks that Docker has."""
         self.names = {docker.name: docker.id for docker in listed}
+        self.on_listed(listed)
         labelled = [
             (docker.id, label) for docker in listed for label in docker.labels or {} if is_ours(label)
         ]

@@ -1,6 +1,7 @@
 """The plugin's calls from Docker, and their answers.
 
 Rule 1: no call asks Docker anything but what may be starting: it waits for the answer with its locks held.
+Only `DeleteNetwork` may create a network, as `successors` explains.
 Rule 2: every call may come twice, or never; what never came is found by `containers`.
 Rule 3: a refusal is one line for people, in the field where Docker looks for it.
 """
@@ -52,6 +53,7 @@ from plait.frontends.docker.starting import (
     StartingContainers,
     other_networks,
 )
+from plait.frontends.docker.successors import Successors
 from plait.frontends.docker.swarm import SwarmPools, is_swarm_pool
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import common_groups, read_member
@@ -94,7 +96,6 @@ class DockerPlugin(Part):
         self._starting = StartingContainers(self._engine)
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
-        self.subparts = [AdoptedNetworks(site, self.networks)] if site.ask_docker is None else []
         self._roster = Roster(site, self._reconciler.queue)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
@@ -113,6 +114,13 @@ class DockerPlugin(Part):
             self._published,
             self._roster,
         )
+        self._remove_network = self.networks.remove
+        if site.ask_docker is None:
+            self.subparts = [adopted := AdoptedNetworks(site, self.networks)]
+            guard, adopt = self._containers.guard, adopted.handlers()["adopt"]
+            self._remove_network = Successors(
+                site, self.networks, guard, self._reconciler.queue, adopt
+            ).remove
         site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
@@ -214,7 +222,7 @@ class DockerPlugin(Part):
         return NOTHING
 
     async def _delete_network(self, request: NetworkCall) -> Reply:
-        await self.networks.remove(request.network_id)
+        await self._remove_network(request.network_id)
         return NOTHING
 
     # -- addresses
