@@ -31,6 +31,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.docker import has_lasting_name
 from plait.model.entities import LiveHost, Network, Port
+from plait.model.membership import Admission
 from plait.model.observation import (
     LEASE_S,
     MAX_OBSERVATIONS,
@@ -49,10 +50,10 @@ from plait.model.observation import (
 )
 from plait.model.policy import Group
 from plait.store import keys
-from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store
+from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store, StoreDenied
 from plait.store.follow import Changes, Followed, Full, follow
 from plait.store.lease import LeaseKeeper
-from plait.store.reads import read_all
+from plait.store.reads import read_all, read_below
 
 PATIENCE_S = 8.0
 """The time that a host has to carry out a stage."""
@@ -238,6 +239,12 @@ async def inquire(
     except LeaseLost:
         problem = f"the hosts have stopped observing, because this command stalled for {LEASE_S:g} s"
         raise IntentError(problem, "run it again, and keep reading its output") from None
+    except StoreDenied:
+        members = await read_below(store, Admission, keys.ADMITTED)
+        if not (managers := sorted(member.host for member in members if member.is_manager)):
+            raise
+        problem = "only a manager may observe the traffic of other hosts"
+        raise StoreDenied(problem, f"run this on {' or '.join(managers)}, or through the API") from None
 
 
 async def _claim(store: Store, asked: Observation, lease: LeaseId) -> Observation:
