@@ -83,6 +83,7 @@ the_shop_gets_https() {
 }
 
 the_shop_is_closed() {
+    refused h2 'plait suggest --compose shop --for 1s' 'run this on h1'
     OWN_VALUES='s/--for 1h/--for 40s/' walk docs/how-to/suggest.md '^## 1' &
     local recording=$!
     while kill -0 $recording 2>/dev/null; do a_visitor_buys; sleep 3; done
@@ -163,10 +164,10 @@ the_shop_is_prepared_for_deployments() {
     walk docs/how-to/deploy.md '^## 1'
     # Without a registry, each version is built on the first one's image.
     on_each "$hosts" 'docker tag shop-api shop-base
-        cp -r /usr/share/doc/plait/examples/shop source; cp shop/compose.override.yaml source
+        cp -r /usr/share/doc/plait/examples/shop source; cp shop/compose.override.yaml shop/nginx.conf source
         printf "FROM shop-base\nCOPY . /app/\n" >source/app/Dockerfile
         cd shop; docker compose up --wait'
-    eventually h1 'docker exec shop-web-1 getent hosts api | grep -wF "$(plait service show api | grep -oPm 1 "^addresses +\K[0-9.]+")"'
+    eventually h1 'docker exec shop-web-1 getent hosts api.plait.internal | grep -wF "$(plait service show api | grep -oPm 1 "^addresses +\K[0-9.]+")"'
     a_visitor_buys
 }
 
@@ -215,7 +216,7 @@ the_shop_is_deployed_ten_times() {
     [[ $(visit h1 /api/orders/1) == *'"v10"'* ]] || fail "the last migration has not run"
     on h2 <<<'docker exec shop-mailer-1 curl -fsSm 10 http://example.com/'
     refused h2 'docker exec shop-mailer-1 curl -sSm 3 http://web/' 'curl: (28)'
-    walk docs/how-to/deploy.md '^## Verify it|^## Run a job'
+    walk docs/how-to/deploy.md '^## Verify it|^## Run a job|^## Undo it'
     on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start'
     on h2 <<<'docker rm -f shop-mailer-1; plait application forget shop mailer'
 }

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from plait.model.checks import Invalid
-from plait.model.docker import AddressPool, NetworkDefinition
+from plait.model.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
 from plait.net import programs
 
 OLDEST = (2, 24, 4)
@@ -36,6 +36,7 @@ class Service(msgspec.Struct, frozen=True):
     networks: dict[str, dict[str, Any] | None] = {}
     dns: tuple[str, ...] = ()
     dns_search: tuple[str, ...] = ()
+    dns_opt: tuple[str, ...] = ()
     expose: tuple[str | int, ...] = ()
     ports: tuple[dict[str, Any], ...] = ()
     depends_on: dict[str, dict[str, Any]] = {}
@@ -73,6 +74,16 @@ class Network(msgspec.Struct, frozen=True):
     ipam: Ipam = Ipam()
     attachable: bool = False
     labels: dict[str, str] = {}
+
+    @property
+    def is_movable(self) -> bool:
+        """Whether the project defines it, with drivers that Plait's can replace."""
+        has_known_drivers = self.driver in ("", BRIDGE, DRIVER) and self.ipam.driver in (
+            "",
+            "default",
+            DRIVER,
+        )
+        return has_known_drivers and not self.external
 
     def definition(self, project: str, key: str) -> NetworkDefinition:
         """Return the bridge that Compose would create."""
@@ -117,7 +128,7 @@ class Config(msgspec.Struct, frozen=True):
 class Container:
     """`project` and `service` are empty unless `docker compose up` has created it, from `files` in `folder`.
 
-    `error`: why its last start failed.
+    `error`: why its last start failed. `image`: an id. `bindings`: pairs like `80/tcp` and a host address.
     """
 
     name: str
@@ -128,6 +139,8 @@ class Container:
     is_running: bool
     has_run: bool
     error: str
+    image: str
+    bindings: frozenset[tuple[str, str]]
     dns: tuple[str, ...]
     dns_search: tuple[str, ...]
     networks: frozenset[str]
@@ -180,13 +193,14 @@ def docker(*arguments: str) -> str:
 
 
 def present_networks() -> dict[str, Network]:
-    """Return Docker's networks by name, without their subnets and labels."""
+    """Return Docker's networks by name, without their subnets."""
     return {
         shown["Name"]: Network(
             shown["Name"],
             internal=shown["Internal"],
             driver=shown["Driver"],
             driver_opts=shown["Options"] or {},
+            labels=shown["Labels"] or {},
         )
         for shown in _inspected("network", "--quiet")
     }
@@ -236,6 +250,12 @@ def _container(shown: Mapping[str, Any]) -> Container:
         is_running=state["Running"],
         has_run=has_run,
         error=state["Error"],
+        image=shown["Image"],
+        bindings=frozenset(
+            (port, at.get("HostIp", ""))
+            for port, places in (config.get("PortBindings") or {}).items()
+            for at in places or ()
+        ),
         dns=tuple(config.get("Dns") or ()),
         dns_search=tuple(config.get("DnsSearch") or ()),
         networks=frozenset(shown["NetworkSettings"]["Networks"] or ()),

@@ -24,10 +24,12 @@ from plait.net.files import replace_file
 
 _HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
 _FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "
-_BEGIN, _END = "# Begin of 'plait docker move'.\n", "# End of 'plait docker move'.\n"
-_BLOCK = re.compile(rf"\n?{_BEGIN[:-1]}.*?{_END[:-1]}\r?\n?", re.DOTALL)
+_INDENTED = rf"^ COMPOSE_FILE=.*{re.escape(OVERRIDE_FILE)}'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
+_COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
+_BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
+"""A space marks Plait's lines, because `export $(xargs <.env)` fails at an earlier release's comments."""
 _IN_LIST = re.compile(rf"^((?:export )?COMPOSE_FILE=.*)[:;,]{re.escape(OVERRIDE_FILE)}", re.MULTILINE)
-"""Plait's line, after a program has removed the comments around it."""
+"""Plait's line, after a program has removed its mark."""
 _LINK = "docker-compose.override.yaml"
 _EMPTY = "services: {}"
 
@@ -141,10 +143,10 @@ class ProjectFolder:
             if self.separator in each or "'" in each or not each.isprintable():
                 raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
         # make keeps quotes, so only a value that needs them has them.
-        settings = f"COMPOSE_FILE={shlex.quote(self.separator.join(files))}\n"
-        settings += f"COMPOSE_PROJECT_NAME={self.project_name}\n" if self.project_name else ""
+        settings = f" COMPOSE_FILE={shlex.quote(self.separator.join(files))}\n"
+        settings += f" COMPOSE_PROJECT_NAME={self.project_name}\n" if self.project_name else ""
         own = before.without_plait().env
-        return Texts(override, (own and f"{own}\n") + _BEGIN + settings + _END)
+        return Texts(override, (own and f"{own}\n") + settings)
 
     def unmoved(self) -> Texts:
         """Return the contents after a move back. Lines that an earlier release wrote against rule 3 stay."""

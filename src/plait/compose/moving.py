@@ -2,6 +2,7 @@
 
 Rule 1: all checks, pulls and builds come before the first container stops.
 Rule 2: a host's first move leaves each container that stays as it is. Later moves deploy.
+Only a host without an agent has to recreate them: see `agentless`.
 Rule 3: the steps follow from Docker's present state, so a repeated command finishes an interrupted one.
 Rule 4: a failed deployment is not undone, because the former files are gone. The error has Docker's state.
 """
@@ -15,7 +16,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from plait import adoption
 from plait.adoption.facts import ask_agent, host_state
-from plait.compose import obstacles
+from plait.compose import agentless, obstacles
 from plait.compose.client import Compose, Container, all_containers, docker, find_compose, present_networks
 from plait.compose.folder import ProjectFolder, Texts
 from plait.compose.override import has_added_resolver, host_lines
@@ -25,7 +26,7 @@ from plait.intent import Intent, NotFound
 from plait.intent.cluster.applications import container_ports
 from plait.model.applications import Application, Mode, hosts_of, running_ports
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, OVERRIDE_FILE, plait_name
+from plait.model.docker import BRIDGE, COMPOSE_PROJECT, DRIVER, OVERRIDE_FILE, plait_name
 from plait.model.entities import DEFAULT_PROJECT
 from plait.store.api import StoreError
 
@@ -41,6 +42,8 @@ class Caller(Protocol):
     def run(self, work: Callable[[Intent], Awaitable[R]]) -> R: ...
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R: ...
+
+    def in_file(self, name: str, kind: type[R]) -> tuple[R | None, str]: ...
 
     def warn(self, text: str) -> None: ...
 
@@ -75,8 +78,9 @@ class Mover:
         neighbours = {each.project for each in self._containers if each.folder == str(folder.files[0].parent)}
         self.folder = replace(folder, is_shared=bool(neighbours - {config.name}))
         self._wanted = {*_services(_running(self._own)), *self._plain.run("config", "--services").split()}
-        state = caller.wait(host_state(self._socket))
-        self.host, self._adopted = state.host, state.adoptions.keys()
+        self._movable = [each for each in config.used_networks.values() if each.is_movable]
+        self.host, self._adopted = self._ask_for_adoptions()
+        self._has_agent = bool(self.host)
         self.here: list[str] = []
         """The services that this host is to run after the move, without those of inactive profiles."""
         self._options = {
@@ -92,9 +96,9 @@ class Mover:
         """Adopt the networks, place this host's services, remove the others, and start its own."""
         config, caller = self.config, self._caller
         obstacles.check_names(config, named)
-        stored, runs_on = caller.run(self._read_cluster)
         plan = caller.run(lambda intent: self._plan_networks(intent, renumber=renumber))
         plan.check()
+        stored, runs_on = caller.run(self._read_cluster)
         placement = Placement(
             config=config,
             host=self.host,
@@ -110,16 +114,23 @@ class Mover:
         )
         placed = placement(stored)
         here = placed.services_of(self.host) & config.services.keys()
-        has_bridge = any(self._driver(name) == BRIDGE for name in plan.networks)
+        bridges = [name for name in plan.networks if self._driver(name) == BRIDGE]
         if choice is Choice.AS_BEFORE and self.host not in stored.hosts:
-            self._refuse_copies(placed, here, runs_on, has_bridge=has_bridge)
+            self._refuse_copies(placed, here, runs_on, has_bridge=bool(bridges))
         obstacles.check_split(config, here)
+        replaced = [] if self._has_agent else bridges
+        stale = [each for each in self._own if replaced and each.service in here]
+        self._check_recreation(replaced, stale)
+        agentless.check_unchanged(config, stale)
+        if stale:
+            warnings.append("no agent adopts networks here, so the containers are recreated from the files")
         texts = self._checked_texts(here, is_whole=self.host in placed.default_hosts)
-        is_first = has_bridge or not (self.host in stored.hosts or self._before.project)
+        is_first = bool(bridges) or not (self.host in stored.hosts or self._before.project)
         self.here = sorted(here & {*self._wanted, *named})
         started = set(self.here if starts else ())
         if is_first:
             started -= {each.service for each in self._own if each.has_run or not each.error}
+        started.update(_services(_running(stale)))
         for warning in (*plan.warnings, *warnings, *self._warnings(stored, placed, here, texts)):
             caller.warn(warning)
         if not plan.has_host_uplink:
@@ -143,15 +154,21 @@ class Mover:
         if not is_first:
             self._restore_policies(here)
         compose = self._plain.with_options(f"--file={self.folder.override}")
+        self._stop(stale)
+        self._remove_networks(replaced)
+        _recreate(compose, stale)
         # An older Compose recreates a container later if --no-deps has hidden its dependencies.
         stopped = {each.service for each in self._own if not each.is_running} & here - started
         sparing = ("--no-recreate", "--no-deps") if stopped else ("--no-recreate",)
-        self._start(compose, started, *(sparing if is_first else ()))
+        self._start(compose, started, *(sparing if is_first else ()), *_scales(stale, started))
         return self._whereabouts(placed, caller.run(self._read_cluster)[1])
 
     def move_back(self, *, is_dry: bool) -> list[Whereabouts]:
         """Restore the bridges, and run the whole project here, unless another host has its data."""
         config, caller = self.config, self._caller
+        if not self._has_agent:
+            with suppress(Invalid, StoreError):
+                caller.run(self._learn_host)
         names = [
             each.name for each in config.networks.values() if not each.external and each.driver != DRIVER
         ]
@@ -164,14 +181,13 @@ class Mover:
         here = self._placed_here()
         is_whole = self._has_all_data(here)
         self.here = sorted(self._wanted) if is_whole else []
-        # An earlier release has created these containers with Plait's networks, or with its resolver.
+        # A move without adoption has created these containers with Plait's networks, or with its resolver.
         stale = [
             each
             for each in self._own
             if of_file or has_added_resolver(config.services[each.service], each) or _is_parked(each, here)
         ]
-        obstacles.check_strangers(of_file, [each for each in self._containers if each not in self._own])
-        obstacles.check_variables(config, stale)
+        self._check_recreation(of_file, stale)
         selection = adoption.Selection(adopted)
         plan = caller.wait(adoption.plan_undo(self._socket, selection)) if adopted else adoption.Plan()
         plan.check()
@@ -192,22 +208,30 @@ class Mover:
         else:
             self._remove(self._own)
         caller.wait(adoption.carry_out(self._socket, plan, say=self._say))
-        if of_file:
-            self._say(f"replace the networks {', '.join(of_file)}")
-            docker("network", "rm", *of_file)
-        self._leave()
+        self._leave()  # Until then the agent would restore the networks.
+        self._remove_networks(of_file)
         self.folder.write(texts)
         self._restore_policies(started)
-        # The files lack a scale that a command has set. Compose gives new containers the anonymous volumes.
-        counts = Counter(each.service for each in stale if is_whole or each.is_holder)
-        scales = [f"--scale={name}={count}" for name, count in counts.items() if count > 1]
-        if counts:
-            self._plain.run("up", "--no-start", "--no-deps", "--force-recreate", *scales, *counts)
-        scales = [f"--scale={name}={counts[name]}" for name in started if counts[name] > 1]
-        self._start(self._plain, started, "--no-deps", "--no-recreate", *scales)
+        _recreate(self._plain, [each for each in stale if is_whole or each.is_holder])
+        self._start(self._plain, started, "--no-deps", "--no-recreate", *_scales(stale, started))
         return self._whereabouts(None, {})
 
     # -- the present state
+
+    def _ask_for_adoptions(self) -> tuple[str, Collection[str]]:
+        """Return this host's name and its adopted networks; neither without an agent, unless it is needed."""
+        try:
+            state = self._caller.wait(host_state(self._socket))
+        except Invalid:
+            ours = (self._networks[each.name] for each in self._movable if self._driver(each.name) == DRIVER)
+            if not self._movable or any(COMPOSE_PROJECT not in network.labels for network in ours):
+                raise
+            return "", ()
+        return state.host, state.adoptions.keys()
+
+    async def _learn_host(self, intent: Intent) -> None:
+        new = (each for each in self._movable if self._driver(each.name) != DRIVER)
+        self.host = await agentless.host_name(new, intent)
 
     async def _read_cluster(self, intent: Intent) -> tuple[Application, dict[str, list[str]]]:
         """Return the stored application or a blank one, and the other hosts that run each service."""
@@ -247,15 +271,16 @@ class Mover:
 
     async def _plan_networks(self, intent: Intent, *, renumber: bool) -> adoption.Plan:
         """A shared bridge has other projects' containers, so it stays unless the project has no other."""
+        if not self._has_agent:
+            stays = agentless.network_file(self.config).remarks
+            await self._learn_host(intent)
+            names = {each.name: agentless.name_in_plait(each) for each in self._movable}
+            return adoption.Plan(warnings=[*stays], networks=names)
         own, external, remarks = [], [], []
         for key, network in self.config.used_networks.items():
             if network.external:
                 external.append(network.name)
-            elif network.driver not in ("", BRIDGE, DRIVER) or network.ipam.driver not in (
-                "",
-                "default",
-                DRIVER,
-            ):
+            elif not network.is_movable:
                 remarks.append(f"network {network.name!r} stays as it is, because it has another driver")
             elif network.driver != DRIVER or self._driver(network.name) == BRIDGE:
                 own.append(network.definition(self.config.name, key))
@@ -300,6 +325,10 @@ class Mover:
                     f"service {service.name!r} {verb} {', '.join(hosts)}", "name the services of this host"
                 )
 
+    def _check_recreation(self, networks: Collection[str], stale: Iterable[Container]) -> None:
+        obstacles.check_strangers(networks, [each for each in self._containers if each not in self._own])
+        obstacles.check_variables(self.config, stale)
+
     def _has_all_data(self, here: Collection[str]) -> bool:
         """Whether the whole project can run here. Raises Invalid if it can run on no single host."""
         with_data = {name for name in self._wanted if self.config.services[name].has_data}
@@ -316,7 +345,10 @@ class Mover:
     def _checked_texts(self, here: set[str], *, is_whole: bool) -> Texts:
         """Return the project's files, once Compose has read them as `up` will."""
         named = [] if is_whole and here == self.config.services.keys() else sorted(here) or ["-"]
-        texts = self.folder.moved(self.config.name, host_lines(self.config, here, self._own), named)
+        zone = "" if self._has_agent else self._caller.in_file("dns_zone", str)[0] or "plait.internal"
+        lines = [] if self._has_agent else [*agentless.network_file(self.config).lines]
+        lines += host_lines(self.config, here, self._own, zone=zone)
+        texts = self.folder.moved(self.config.name, lines, named)
         with NamedTemporaryFile("w", suffix=".yaml", buffering=1) as draft:
             draft.write(texts.override)
             self._plain.with_options(f"--file={draft.name}").run("config", "--quiet")
@@ -346,11 +378,13 @@ class Mover:
             yield f"some services have no host: run 'plait docker move --add {unplaced}' on one"
         if placed.name != config.name:
             yield "the project's name is too long for an application, so hosts refuse none of its services"
-        if here != config.services.keys() and (
+        if texts.has_lines and not self._before.has_lines and here != stored.services_of(self.host):
+            yield f"Compose's --project-directory no longer finds this project: use 'cd {self.folder.path}'"
+        if (here != config.services.keys() or not self._has_agent) and (
             self.folder.has_named_files or not self.folder.is_found(texts)
         ):
             command = self.folder.start_command(texts)
-            yield f"Compose needs {OVERRIDE_FILE} for the split: from now on, run: {command}"
+            yield f"Compose needs {OVERRIDE_FILE} on this host: from now on, run: {command}"
 
     # -- steps
 
@@ -372,6 +406,11 @@ class Mover:
         self._stop(containers)
         for each in containers:
             docker(*(("update", "--restart=no") if each.is_holder else ("rm",)), each.name)
+
+    def _remove_networks(self, names: Collection[str]) -> None:
+        if names:
+            self._say(f"replace the networks {', '.join(names)}")
+            docker("network", "rm", *names)
 
     def _restore_policies(self, services: Collection[str]) -> None:
         """Undo `_remove` for the containers that have held their volumes."""
@@ -402,10 +441,26 @@ class Mover:
             self._caller.warn(f"application {name!r} still has this host ({error}): run this again later")
 
     def _tell_agent(self, *, placed_in: str) -> None:
+        if not self._has_agent:
+            return
         name, folder = self.config.name, str(self.folder.path)
         self._caller.wait(
             ask_agent(self._socket, "moved", project=name, folder=folder, services=(), placed_in=placed_in)
         )
+
+
+def _recreate(compose: Compose, stopped: Sequence[Container]) -> None:
+    """Compose gives the new containers the anonymous volumes, which `down` would lose."""
+    if services := _services(stopped):
+        compose.run(
+            "up", "--no-start", "--no-deps", "--force-recreate", *_scales(stopped, services), *services
+        )
+
+
+def _scales(containers: Iterable[Container], services: Collection[str]) -> list[str]:
+    """Return the options that keep a scale which a command has set, and which the files lack."""
+    counts = Counter(each.service for each in containers if each.service in services)
+    return [f"--scale={name}={count}" for name, count in counts.items() if count > 1]
 
 
 def _is_parked(container: Container, here: Collection[str]) -> bool:

@@ -11,6 +11,7 @@ from plait.frontends.engines.options import read as read_options
 from plait.model.checks import Invalid
 from plait.model.docker import plait_name
 from plait.model.host_address import RESOLVERS, any_resolver
+from plait.net.host_uplink.docker_dns import default_setting
 
 _DRIVER = "plait"
 _NAME_OPTION = "plait.network"
@@ -101,12 +102,18 @@ def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork])
             yield f"    {_list_line('dns', ours, *own)}"
 
 
-def host_lines(config: Config, here: Collection[str], containers: Sequence[Container] = ()) -> list[str]:
-    """Return the file with which Compose starts only these services. `containers`: the project's, here."""
+def host_lines(
+    config: Config, here: Collection[str], containers: Sequence[Container] = (), *, zone: str = ""
+) -> list[str]:
+    """Return the file with which Compose starts only these services. `containers`: the project's, here.
+
+    With the `zone` of Plait's resolver, the services get that resolver, because no agent answers them first.
+    """
     lines: list[str] = []
     for name, service in config.services.items():
         own = [each for each in containers if each.service == name]
-        fields = list(_resolver_lines(service, own) if name in here else _elsewhere(own))
+        resolver = _new_resolver_lines(config, service, zone) if zone else _resolver_lines(service, own)
+        fields = list(resolver if name in here else _elsewhere(own))
         local = {other: how for other, how in service.depends_on.items() if other in here}
         if local != service.depends_on:
             # Before Compose 2.29, `!reset` of one key misses the items of a list.
@@ -119,7 +126,7 @@ def host_lines(config: Config, here: Collection[str], containers: Sequence[Conta
 
 
 def has_added_resolver(service: Service, container: Container) -> bool:
-    """Whether the move of an earlier release has given a container Plait's resolver."""
+    """Whether a move without adoption has given a container Plait's resolver."""
     return any(first in RESOLVERS and first not in service.dns for first in container.dns[:1])
 
 
@@ -129,6 +136,19 @@ def _resolver_lines(service: Service, containers: Sequence[Container]) -> Iterat
         yield _list_line("dns", container.dns[0], *service.dns)
         if container.dns_search and service.dns_search in ((), container.dns_search[1:]):
             yield _list_line("dns_search", *container.dns_search)
+
+
+def _new_resolver_lines(config: Config, service: Service, zone: str) -> Iterator[str]:
+    if not (
+        networks := [config.networks[key] for key in service.networks if config.networks[key].is_movable]
+    ):
+        return
+    ours = any_resolver(version=4 if any(network.enable_ipv4 for network in networks) else 6)
+    yield _list_line("dns", ours, *(server for server in service.dns if server not in RESOLVERS))
+    # With ndots, Docker forwards no name without a dot.
+    if any(option.startswith("ndots:") for option in service.dns_opt or default_setting("options")):
+        domains = service.dns_search or default_setting("search")
+        yield _list_line("dns_search", zone, *(domain for domain in domains if domain not in (".", zone)))
 
 
 def _elsewhere(containers: Sequence[Container]) -> Iterator[str]:

@@ -95,6 +95,7 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
         for folder in folders:
             shutil.rmtree(folder.path)
             shutil.copytree(EXAMPLE, folder.path)
+            folder.run("sed", "-i", "s/api api;/api api.plait.internal;/", "nginx.conf")
             folder.write(
                 {
                     ".env": f"PAYMENT_URL=http://{PAYMENT_NAME}/\n",
@@ -152,6 +153,33 @@ def test_the_first_move_changes_no_container_and_the_next_one_deploys(notes):
     assert "is not moved" in notes.move("--undo", code=1)
 
 
+def test_the_first_move_keeps_a_container_s_image_and_the_address_of_its_port(folders):
+    h1, service = folders[0], SERVER.replace("lab", "pg")
+    h1.write({"compose.yaml": f"services: {{db: {{{service}, ports: ['${{BIND:-0.0.0.0}}:5432:80']}}}}"})
+    h1.engine.docker("tag", "lab", "pg")
+    h1.compose("up", "-d", BIND="127.0.0.1")
+    newer = h1.engine.docker("commit", "notes-db-1", "pg")
+    inspect = "inspect", "-f={{.Image}} {{.HostConfig.PortBindings}} {{.State.StartedAt}}", "notes-db-1"
+    before = h1.engine.docker(*inspect)
+    h1.move()
+    assert (h1.engine.docker(*inspect), h1.drivers(), newer in before) == (before, {"plait"}, False)
+    assert "127.0.0.1" in h1.run(plait_command(), "published", "list")
+    h1.move()
+    assert newer in h1.engine.docker(*inspect)
+
+
+def test_the_move_names_what_will_stop_working_before_it_stops_anything(folders):
+    h1 = folders[0]
+    db = f"db: {{{SERVER}, networks: {{default: {{ipv4_address: 172.39.0.9}}}}}}"
+    proxy = "proxy: {image: lab, command: [sleep, '999'], stop_signal: SIGKILL, network_mode: host}"
+    network = "{ipam: {config: [{subnet: 172.39.0.0/24}]}}"
+    h1.write({"compose.yaml": f"{{services: {{{db}, {proxy}}}, networks: {{default: {network}}}}}"})
+    h1.compose("up", "-d")
+    warnings, _ = h1.move("db").split("adopt network")
+    assert "172.39.0.0/24 is public" in warnings
+    assert "'proxy' has network_mode host, so it can't reach db" in warnings
+
+
 def test_the_second_host_starts_no_second_database(notes, folders):
     h2 = folders[1]
     notes.move("db")
@@ -164,6 +192,23 @@ def test_the_second_host_starts_no_second_database(notes, folders):
     h2.compose("up", "-d", "app", "db")
     h2.move()
     assert (set(h2.running()), h2.drivers(), h2.note()) == ({"app"}, {"plait"}, "kept")
+
+
+def test_a_host_joins_with_a_warning_if_another_project_s_bridge_has_the_subnet(notes, folders):
+    h2 = folders[1]
+    notes.move("db")
+    (pool,) = notes.engine.ask("GET", "/networks/notes_default")["IPAM"]["Config"]
+    h2.engine.docker("network", "create", f"--subnet={pool['Subnet']}", "other")
+    h2.engine.docker("run", "-d", "--name=other", "--network=other", "-p=8002:80", "lab", "httpd", "-f")
+    h2.write({"compose.override.yaml": "services: {app: {ports: ['8001:80']}}"})
+    try:
+        assert "overlaps" in h2.move("app")
+        assert h2.note() == "kept"
+        for port in (8001, 8002):
+            assert h2.run("curl", "-sSm10", "--noproxy", "*", f"http://127.0.0.1:{port}/") == "it works"
+    finally:
+        h2.engine.docker("rm", "-f", "other")
+        h2.engine.docker("network", "rm", "other")
 
 
 def test_no_deployment_tool_starts_a_second_database(notes, folders):

@@ -140,12 +140,15 @@ def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypa
     assert (services_in(".", *options), "--project-name=prod" in options) == (["a"], True)
 
 
-def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_comments() -> None:
+def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_mark() -> None:
     makefile = f"include .env\nexport\nall:\n\t@{PROGRAM} config --services"
     write({"compose.yaml": TWO, "compose.override.yaml": TWO, "Makefile": makefile})
     move(find_folder([], [], None, {}), ["a"])
     assert subprocess.check_output(["make", "-s", "--no-print-directory"], text=True) == "a\n"
-    (line,) = (line for line in Path(".env").read_text().splitlines() if not line.startswith("#"))
+    for reader in ("export $(cat .env | xargs)", "set -a; . ./.env"):
+        assert subprocess.check_output(["sh", "-ec", f"{reader}; {PROGRAM} config --services"]) == b"a\n"
+    assert find_folder([], [], None, {}).has_list
+    line = Path(".env").read_text().strip()
     write({".env": line})
     folder = find_folder([], [], None, dict([line.split("=")]))
     folder.write(folder.unmoved())

@@ -1,0 +1,50 @@
+"""`plait docker move` on hosts without an agent."""
+
+import pytest
+from tests.lab.conftest import lab_name
+from tests.lab.reference.folders import NOTES, Folder
+
+from plait.lab.engine import start_engines
+from plait.lab.lab import Lab
+
+pytestmark = pytest.mark.slow
+
+FILES = NOTES | {"compose.override.yaml": "services: {app: {dns: 192.0.2.53, dns_opt: ['ndots:2']}}"}
+
+
+@pytest.fixture
+def lab():
+    with Lab.up(lab_name(), hosts=2) as lab:
+        lab.pool.start(controllers=1, docker=True)
+        yield lab
+
+
+def test_a_project_is_split_and_guarded_and_moved_back(lab, tmp_path):
+    engines = start_engines(lab.hosts.values())
+    h1, h2 = (Folder(engine, tmp_path / name / "notes") for name, engine in engines.items())
+    h1.write(FILES)
+    h1.compose("up", "-d")
+    h1.engine.docker("exec", "notes-db-1", "sh", "-c", "echo kept >/data/note")
+    h1.engine.docker("commit", "notes-db-1", "newer")
+    before = h1.running()
+    for change, says in {"image: newer": "another image", "ports: ['81:80']": "80/tcp at 0.0.0.0"}.items():
+        h1.write({"compose.override.yaml": f"services: {{db: {{{change}}}}}"})
+        assert says in h1.move("db", code=1)
+    assert (h1.running(), h1.drivers()) == (before, {"bridge"})
+
+    for folder, services in ((h1, ["db"]), (h2, ["app", "sidecar"])):
+        folder.write(FILES)
+        folder.move(*services, PLAIT_SOCKET=str(tmp_path / "absent"))
+    assert (h2.note(), h2.placement()) == ("kept", {"app": ["h2"], "db": ["h1"], "sidecar": ["h2"]})
+    before = h1.running()
+    h1.compose("up", "-d")
+    h1.move()
+    assert (h1.running(), h1.drivers()) == (before, {"plait"})
+    h2.write({"all.yaml": (h2.path / "compose.plait.yaml").read_text().partition("\nservices:")[0]})
+    assert "belongs to h1" in h2.compose("--file=compose.yaml", "--file=all.yaml", "up", "-d", "db", code=1)
+    (h2.path / "all.yaml").unlink()
+
+    for folder in (h2, h1):
+        folder.move("--undo")
+        assert (folder.files(), "plait" in folder.drivers()) == (FILES, False)
+    assert (h1.note(), h2.running(), h1.placement()) == ("kept", {}, {})
