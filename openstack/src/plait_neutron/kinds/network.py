@@ -1,7 +1,9 @@
 """Networks."""
 
-from collections.abc import Collection, Hashable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from dataclasses import dataclass, field
 
+import msgspec
 from neutron.db import models_v2
 from neutron.db.models.segment import NetworkSegment as Segment
 from neutron.db.qos.models import QosNetworkPolicyBinding
@@ -10,12 +12,14 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from oslo_config import cfg
 
-from plait.intent import Intent
+from plait.intent import Intent, Taken
+from plait.intent.errors import some
 from plait.intent.networks.qos import QosTarget
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Transport
-from plait.model.segments import segment_of
+from plait.model.segments import place_of, segment_of
 from plait_neutron.config import project_types_option
+from plait_neutron.kinds import racks
 from plait_neutron.kinds.entities import changes, named, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.sync.kind import Row
@@ -39,10 +43,26 @@ VRF = "openstack"
 """The VRF of all provider networks, because Neutron does not know which of them the routers outside join."""
 
 _CHOSEN_VNI = 1
-"""A placeholder for the VNI of a provider network, which Plait allocates."""
+"""A placeholder for the VNI of a network on physical ones."""
 
 
-class NetworkKind(LimitedKind[Network]):
+@dataclass(frozen=True, slots=True)
+class _Vni:
+    """A network's true VNI; None: Plait allocates it, for a provider network.
+
+    Comparisons ignore it, because the store does not tell a provider network from one in racks.
+    """
+
+    number: int | None = field(compare=False)
+
+
+class NumberedNetwork(Network, frozen=True, kw_only=True, gc=False):
+    """A network with the VNI that it keeps while it moves between tunnels and racks."""
+
+    true_vni: _Vni
+
+
+class NetworkKind(LimitedKind[NumberedNetwork]):
     """Networks in tunnels, each with the VNI that ML2 chose, and those on physical networks."""
 
     name = "network"
@@ -57,9 +77,23 @@ class NetworkKind(LimitedKind[Network]):
         with db_api.CONTEXT_READER.using(context):
             for id, *segment in context.session.query(*segments).order_by(Segment.segment_index):
                 versions[id] = (versions.get(id), *segment)
+        for id, found in racks.read(context).items():
+            versions[id] = (versions.get(id), found.segments, found.refused)
         return versions
 
-    def wanted(self, row: Row) -> Network | None:
+    def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
+        """Return networks, each with its bindings in `racks`."""
+        found = racks.read(context, ids)
+        return [{**row, "racks": found.get(row["id"], racks.Racks())} for row in super().read(context, ids)]
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        if hosts := row["racks"].refused:
+            yield (
+                f"routers and trunks on {some('host', hosts)} don't reach it, because it has no VLAN there: "
+                "check the switches' driver, the free VLANs and option bridge_mappings"
+            )
+
+    def wanted(self, row: Row) -> NumberedNetwork | None:
         """Return None for a network of another type, which other drivers may implement. Raises Invalid."""
         segments = row.get("segments") or [row]
         segments = [each for each in segments if each.get("provider:network_type") in (*TUNNELS, *PHYSICAL)]
@@ -79,37 +113,40 @@ class NetworkKind(LimitedKind[Network]):
             )
         if row.get("router:external") and row.get("l2_adjacency") is False:
             raise Invalid(NOT_OUTSIDE)
-        return Network(
+        if kind in TUNNELS:
+            places = row.get("racks", racks.Racks()).segments
+        else:
+            places = tuple(
+                segment_of(each["provider:physical_network"], each["provider:segmentation_id"])
+                for each in segments
+            )
+        physical, vlan = place_of(places[0]) if places else (None, None)
+        return NumberedNetwork(
             id=row["id"],
             name=row["id"],
             title=title(row),
-            vni=number if kind in TUNNELS else _CHOSEN_VNI,
+            vni=_CHOSEN_VNI if places else number,
+            true_vni=_Vni(number if kind in TUNNELS else None),
             transport=TUNNELS.get(kind, Transport.VXLAN),
-            physical=first["provider:physical_network"],
-            vlan=number if kind == constants.TYPE_VLAN else None,
-            other_segments=tuple(
-                segment_of(each["provider:physical_network"], each["provider:segmentation_id"])
-                for each in others
-            ),
+            physical=physical,
+            vlan=vlan,
+            other_segments=places[1:],
             vrf=VRF if _is_providers(row, kind) else None,
             mtu_bytes=row["mtu"],
             qos=row.get("limits"),
             enabled=row["admin_state_up"],
         )
 
-    async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, Network]:
+    async def found(self, plait: Intent, ids: Collection[str] | None) -> dict[str, NumberedNetwork]:
         networks = await plait.networks.list() if ids is None else await named(plait, Network, ids)
-        return {
-            each.name: spec_of(each, vni=each.vni if each.physical is None else _CHOSEN_VNI)
-            for each in networks
-        }
+        return {each.name: _numbered(each) for each in networks}
 
-    async def create(self, plait: Intent, specs: Mapping[str, Network]) -> None:
+    async def create(self, plait: Intent, specs: Mapping[str, NumberedNetwork]) -> None:
         for id, spec in specs.items():
             await plait.networks.create(
                 id,
                 transport=spec.transport,
-                vni=spec.vni if spec.physical is None else None,
+                vni=spec.true_vni.number,
                 mtu_bytes=spec.mtu_bytes,
                 physical=spec.physical,
                 vlan=spec.vlan,
@@ -118,18 +155,22 @@ class NetworkKind(LimitedKind[Network]):
                 title=spec.title,
             )
 
-    async def change(self, plait: Intent, id: str, before: Network, after: Network) -> None:
+    async def change(self, plait: Intent, id: str, before: NumberedNetwork, after: NumberedNetwork) -> None:
         parts = Parts()
         if before.enabled != after.enabled:
             with parts.one():
                 await plait.networks.set(id, enabled=after.enabled)
-        if before.vni != after.vni or bool(before.segments) != bool(after.segments):
+        vni = after.true_vni.number
+        if not (before.segments if vni is None else vni == before.true_vni.number):
             await self.remove(plait, id)  # `settle` creates it again.
             return
         if before.vrf != after.vrf:
             with parts.one():
                 await plait.networks.set(id, vrf=after.vrf)
-        if settings := changes(before, after, ("transport", "mtu_bytes", "title", "segments")):
+        if before.segments != after.segments:
+            with parts.one():
+                await _move(plait, before, after)
+        if settings := changes(before, after, ("transport", "mtu_bytes", "title")):
             with parts.one():
                 await plait.networks.set(id, **settings)
         if before.qos != after.qos:
@@ -140,6 +181,21 @@ class NetworkKind(LimitedKind[Network]):
     async def remove(self, plait: Intent, id: str) -> None:
         """Delete the network with its ports and subnets, which Neutron has deleted too."""
         await plait.networks.delete(id, cascade=True)
+
+
+def _numbered(network: Network) -> NumberedNetwork:
+    spec = spec_of(network, vni=_CHOSEN_VNI if network.segments else network.vni)
+    return NumberedNetwork(**msgspec.structs.asdict(spec), true_vni=_Vni(network.vni))
+
+
+async def _move(plait: Intent, before: Network, after: NumberedNetwork) -> None:
+    """Put a network on its segments. It leaves a released VLAN even if a new one is still another's."""
+    try:
+        await plait.networks.move(after.name, after.segments)
+    except Taken:
+        if after.true_vni.number is not None:
+            await plait.networks.move(after.name, tuple(filter(after.segments.__contains__, before.segments)))
+        raise
 
 
 def _is_providers(row: Row, kind: str) -> bool:

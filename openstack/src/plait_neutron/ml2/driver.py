@@ -14,15 +14,16 @@ from neutron_lib.plugins import directory
 from neutron_lib.plugins.ml2 import api
 from oslo_config import cfg
 
+from plait.model.segments import segment_of
 from plait_neutron import config, sync
-from plait_neutron.kinds import bare_metal, claims
+from plait_neutron.kinds import bare_metal, claims, racks
 from plait_neutron.kinds.address_group import AddressGroupKind
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.network import NOT_ROUTED, TUNNELS, NetworkKind
 from plait_neutron.kinds.port import PortKind, port_of
 from plait_neutron.kinds.security_group import SecurityGroupKind, wanted_rule
 from plait_neutron.kinds.subnet import SubnetKind, physicals_of
-from plait_neutron.ml2 import external
+from plait_neutron.ml2 import anchors, external
 from plait_neutron.ml2.agents import AGENT_TYPE, report_hosts, uplinks_of
 from plait_neutron.ml2.port_statuses import follow_port_statuses
 from plait_neutron.ml2.zones import offer_zones
@@ -43,6 +44,8 @@ class PlaitMechanismDriver(api.MechanismDriver):
         sync.register_duty(follow_port_statuses)
         sync.register_duty(report_hosts)
         sync.register_duty(bare_metal.follow_hosts)
+        if racks.may_exist():
+            sync.register_duty(anchors.keep_anchors)
         # They register themselves when their plugin is loaded.
         self._services = PlaitQosDriver(), PlaitTrunkDriver(), PlaitLoggingDriver()
         registry.subscribe(self._start, resources.PROCESS, events.AFTER_INIT)
@@ -121,6 +124,9 @@ class PlaitMechanismDriver(api.MechanismDriver):
     update_port_precommit = create_port_precommit
 
     def create_port_postcommit(self, context: api.PortContext) -> None:
+        # Every change of a binding passes through the type "unbound".
+        if racks.may_exist() and (context.original is None or context.vif_type != context.original_vif_type):
+            sync.changed("network", context.current["network_id"])
         trunk = context.current.get("trunk_details") or {"sub_ports": ()}
         sync.changed("port", context.current["id"], *(each["port_id"] for each in trunk["sub_ports"]))
         states = [each for each in (context.current, context.original) if each]
@@ -141,7 +147,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
             return
         for segment in context.segments_to_bind:
             if segment[api.NETWORK_TYPE] in TUNNELS or self.check_segment_for_agent(segment, agents[0]):
-                if _fits(context, segment):
+                if _fits(context, segment) and _joins_the_others(context, segment, agents[0]):
                     context.set_binding(segment[api.ID], cfg.CONF.plait.vif_type, _vif_details())
                 return
 
@@ -200,6 +206,29 @@ def _fits(context: api.PortContext, segment: Mapping[str, Any]) -> bool:
         places = context.current["id"], context.host, segment[api.PHYSICAL_NETWORK], others[0]
         log.warning("port %s is not bound: host %s uses the segment on %s, where %s is not", *places)
     return not others
+
+
+def _joins_the_others(context: api.PortContext, segment: Mapping[str, Any], agent: Mapping[str, Any]) -> bool:
+    """Return whether a port on this segment would reach those that are bound already (`kinds/racks.py`)."""
+    network, physical = context.current["network_id"], segment[api.PHYSICAL_NETWORK]
+    found = racks.read(context.plugin_context, [network]).get(network, racks.Racks())
+    if physical is None:
+        if (found.has_tunnels or not found.bound) and not racks.is_anchor(context.current):
+            return True
+        reason = "its network is in the VLANs of racks: add the host to the switches' driver"
+    elif found.has_tunnels:
+        reason = "other ports of its network use the hosts' tunnels: unbind them first"
+    else:
+        reached = {found.bound[uplink] for uplink in uplinks_of(agent) if uplink in found.bound}
+        reached.discard(segment_of(physical, segment[api.SEGMENTATION_ID]))
+        if not reached:
+            return True
+        reason = (
+            f"the host also reaches its network by {min(reached)}: map only its own rack in bridge_mappings"
+        )
+    place = context.current["id"], physical or "tunnels", context.host
+    log.warning("port %s is not bound to %s on host %s, because %s", *place, reason)
+    return False
 
 
 def _vif_details() -> dict[str, Any]:

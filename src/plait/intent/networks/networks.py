@@ -172,6 +172,18 @@ class Networks(NamedObjects[Network]):
         wanted |= await self._on_segments(ref, segments)
         return await self._update(ref, wanted, check=self._check_segments)
 
+    async def move(self, ref: str, segments: tuple[str, ...]) -> Network:
+        """Put a network on these segments, or with none into tunnels, wherever it is now.
+
+        For frontends whose switches translate between the two. Raises NotFound, Taken, Invalid, InUse.
+        """
+
+        async def check(network: Network) -> tuple[Compare, ...]:
+            unused = () if segments else await self._unused_outside(network)
+            return *unused, *await self._check_segments(network)
+
+        return await self._update(ref, _fields_of(segments), check=check)
+
     async def delete(self, ref: str, *, cascade: bool = False) -> Network:
         """Remove a network without ports and subnets; with `cascade` remove these before.
 
@@ -226,8 +238,7 @@ class Networks(NamedObjects[Network]):
             raise Invalid(
                 f"network {network.name!r} is in {where}, and stays there", "create another network"
             )
-        physical, vlan = place_of(segments[0])
-        return {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
+        return _fields_of(segments)
 
     async def _check_segments(self, network: Network) -> tuple[Compare, ...]:
         """Raises InUse if a subnet would lose its place, Taken if another network is on a segment."""
@@ -311,3 +322,8 @@ class Networks(NamedObjects[Network]):
 def _not_empty(network: Network, kind: str, called: Sequence[str]) -> InUse:
     way_out = "delete them first, or all at once with --force"
     return InUse(f"network {network.name!r} has {some(kind, called)}", way_out)
+
+
+def _fields_of(segments: tuple[str, ...]) -> dict[str, Any]:
+    physical, vlan = place_of(segments[0]) if segments else (None, None)
+    return {"physical": physical, "vlan": vlan, "other_segments": segments[1:]}
