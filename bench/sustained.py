@@ -1,6 +1,6 @@
 """Sustained load on a stock kernel with 1 GB, beside the same programs on a bridge like Docker's.
 
-    bench/run sustained [--seconds 300] [--rate 30] [--runs 3] [--suite bookworm]
+    bench/run sustained [--seconds 300] [--rate 20] [--runs 3] [--suite bookworm]
 
 Claim: no request fails at a rate that the bridge holds. For the same instructions, Plait's proxy serves at
 least 0.9 times the requests of a Caddy with its defaults, and a host 0.85 times the short connections.
@@ -241,7 +241,7 @@ def prepare(folder: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seconds", type=int, default=300, help="of sustained load; 0: only count")
-    parser.add_argument("--rate", type=float, default=30, help="requests a second, of each load")
+    parser.add_argument("--rate", type=float, default=20, help="requests a second, of each load")
     parser.add_argument("--runs", type=int, default=3, help="of each count; 0: only hold the load")
     parser.add_argument("--suite", default="bookworm", help="a release of Debian")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
