@@ -7,5 +7,6 @@ client      Compose's and Docker's own commands, and their answers
 folder      the files that `plait docker move` writes
 obstacles   the checks that run before anything stops
 placing     the application that a move stores
+agentless   the parts of a move on a host without an agent
 moving      the move, and the move back
 """

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.compose.client import Compose, find_compose
+from plait.compose.client import Compose, Config, Network, Service, find_compose
 from plait.compose.folder import ProjectFolder, Texts, find_folder
 from plait.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
 from plait.compose.override import host_lines
@@ -195,6 +195,14 @@ def test_the_labels_of_sites_are_checked_as_the_agent_does(monkeypatch) -> None:
     ):
         with pytest.raises(Invalid, match="service 'a': "):
             check(*wrong)
+
+
+@pytest.mark.parametrize(("interface", "count"), [("lan0", 0), ("lan1", 1), ("uplink", 1)])
+def test_an_interface_name_that_docker_may_change_is_named(interface, count) -> None:
+    service = Service(networks={"lan": {"interface_name": interface}})
+    config = Config("shop", {"a": service}, {"lan": Network("shop_lan")})
+    warnings = asyncio.run(check_labels(config, ["shop_lan"], Intent(MemoryStore())))
+    assert [interface in warning for warning in warnings] == [True] * count
 
 
 def test_a_volume_that_two_hosts_would_use_is_named() -> None:

@@ -3,8 +3,9 @@
 import pytest
 
 from plait.adoption import shown_ports
-from plait.adoption.facts import Server
-from plait.frontends.docker.adoption.engine import Inspection
+from plait.adoption.facts import Cluster, Server
+from plait.adoption.planner import Planner
+from plait.frontends.docker.adoption.engine import Inspection, PresentNetwork
 from plait.model.checks import Invalid
 from plait.model.docker import NetworkDefinition
 
@@ -17,7 +18,7 @@ def container(name, labels=None, *, image="nginx", status="running", network="pr
         "State": {"Status": status},
         "Config": {"Image": image, "Labels": labels, "ExposedPorts": {"81/tcp": {}}},
         "HostConfig": {},
-        "NetworkSettings": {"Networks": {network: {}}, "Ports": {"81/tcp": None}},
+        "NetworkSettings": {"Networks": {network: {"NetworkID": "2"}}, "Ports": {"81/tcp": None}},
     }
     return Inspection(shown | more)
 
@@ -49,6 +50,17 @@ def test_only_a_labelled_route_that_would_end_is_an_obstacle(labels, proxy, obst
     assert [isinstance(finding, Invalid) for finding in found] == obstacles
     assert all("traefik.http.services.app.loadbalancer.server.port=81" in str(each) for each in found)
     assert findings(*containers, is_internal=True) == []
+
+
+def test_a_move_only_warns_of_a_route_that_would_end() -> None:
+    state = {"Status": "running", "Running": True, "StartedAt": ""}
+    more = {"Id": "1", "State": state, "HostConfig": {"NetworkMode": "proxy"}}
+    containers = container("app", ENABLED, **more), container("edge", image="traefik:v3", **more)
+    bridge = NetworkDefinition(name="proxy")
+    server = Server(host="h1", networks={"proxy": PresentNetwork("2", bridge)}, containers=containers)
+    (planner := Planner(server, Cluster())).provide("shop", {"proxy": bridge})
+    assert planner.plan.obstacles == []
+    assert any("would lose its routes" in warning for warning in planner.plan.warnings)
 
 
 def test_random_ports_and_other_users_of_docker_s_socket_are_named() -> None:

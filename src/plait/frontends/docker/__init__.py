@@ -16,6 +16,7 @@ leftovers       endpoints and networks that Docker has lost in a crash
 describing      an inspected container as the record that all engines share
 dns_servers     containers with DNS servers of their own
 moved           the guard that refuses an application's services of other hosts
+successors      the adopted networks of a project that an earlier release has split
 service_labels  labels of a swarm's services, for the hosts of their tasks
 roster          containers until they are removed: their groups, addresses and services
 starting        the container that is starting
