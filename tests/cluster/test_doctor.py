@@ -6,6 +6,7 @@ import pytest
 from tests.cluster.conftest import Cluster
 
 from plait.agent.options.config import load
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates
 from plait.doctor.examination import Report, examine, repair
@@ -33,3 +34,12 @@ async def test_a_cluster_is_well_until_its_keys_are_open_or_of_another_authority
     cluster.files.administrator.write(certificates.issue(certificates.new_authority(now), "root", now=now))
     (finding,) = (await examined(cluster.files))["findings"]
     assert finding["problem"].endswith("has signed " + str(cluster.files.administrator.certificate))
+
+
+async def test_a_removed_host_is_told_how_to_join_again(cluster: Cluster) -> None:
+    member = await cluster.member("h2")
+    await cluster.stop()
+    async with etcd.administration(cluster.files) as admin:
+        await admin.delete_user("host:h2")
+    (finding,) = (await examined(member))["findings"]
+    assert finding["problem"] == "this host was removed from the cluster"

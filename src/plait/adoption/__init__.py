@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
-from plait.adoption import firewall
+from plait.adoption import confined, firewall
 from plait.adoption.facts import Selection, ask_agent, host_state, read_cluster, read_server
 from plait.adoption.plan import Plan, Step
 from plait.adoption.planner import Planner, undoing
@@ -55,6 +55,7 @@ async def plan_adoption(
         await read_server(socket), await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway
     )
     planner.adopt(selection)
+    await confined.check(planner.plan, store, planner.server.host)
     return firewall.checked(planner.plan, planner.server, allows_egress=allows_egress)
 
 
@@ -72,6 +73,7 @@ async def plan_join(
     server = await read_server(socket, with_defaults=True)
     planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
     planner.join(host, selection)
+    await confined.check(planner.plan, store, planner.server.host)
     return firewall.checked(planner.plan, server, allows_egress=allows_egress)
 
 
@@ -89,6 +91,7 @@ async def plan_project(
     cluster = await read_cluster(store, [plait_name(network.name) for network in networks])
     planner = Planner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
+    await confined.check(planner.plan, store, planner.server.host)
     return firewall.checked(planner.plan, server)
 
 

@@ -79,13 +79,18 @@ class Agent:
 
 
 async def run(
-    config: Config, underlay_address: str, extensions: Iterable[Extension], choose_vtep: ChooseVtep
+    config: Config,
+    underlay_address: str,
+    extensions: Iterable[Extension],
+    choose_vtep: ChooseVtep,
+    around_store: Callable[[str, Store], Store],
 ) -> bool:
     """Run the agent, and return True if it has to be restarted.
 
     Raises StoreError, or OSError for the state directory. The message includes the remedy.
     """
-    async with closed_after(open_store(config.store)) as store:
+    async with closed_after(open_store(config.store)) as opened:
+        store = around_store(config.store, opened)
         vtep = await choose_vtep(config, store, Vtep(underlay_address))
         with closing(DiskView(Path(config.state_dir) / "view")) as disk:
             return await Agent(config, store, disk, vtep, extensions).run()

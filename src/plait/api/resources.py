@@ -125,6 +125,7 @@ _CORE = (
     Resource("POST", "/store/acceptances", accept),
     Resource("POST", "/store/accepted-losses", accept_losses),
     Resource("POST", "/mesh/encryption", encrypt),
+    Resource("POST", "/hosts/{host}/confinement", host["confine"]),
     Resource("GET", "/mesh/keys", host["keys"]),
     Resource("POST", "/mesh/keys", host["rotate-key"]),
     Resource("GET", "/gossip/members", gossip["members"]),

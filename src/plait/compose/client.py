@@ -30,6 +30,8 @@ class Mount(msgspec.Struct, frozen=True):
 
 class Service(msgspec.Struct, frozen=True):
     image: str = ""
+    container_name: str = ""
+    hostname: str = ""
     build: dict[str, Any] | None = None
     environment: dict[str, str | None] = {}
     labels: dict[str, str] = {}

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from plait import adoption
 from plait.adoption.facts import ask_agent, host_state
-from plait.compose import agentless, obstacles
+from plait.compose import agentless, grants, obstacles
 from plait.compose.client import Compose, Container, all_containers, docker, find_compose, present_networks
 from plait.compose.folder import ProjectFolder, Texts
 from plait.compose.override import has_added_resolver, host_lines
@@ -113,6 +113,8 @@ class Mover:
             lambda to: obstacles.check_labels(config, placement.networks, to.within(self._project))
         )
         placed = placement(stored)
+        if confined := caller.run(lambda to: grants.confined_member(to.store, self.host)):
+            grants.check_move(confined, stored, placed)
         here = placed.services_of(self.host) & config.services.keys()
         bridges = [name for name in plan.networks if self._driver(name) == BRIDGE]
         if choice is Choice.AS_BEFORE and self.host not in stored.hosts:
@@ -144,7 +146,7 @@ class Mover:
             self._remove(leaving)  # A second database must not enter the network of the first.
             leaving = []
         caller.wait(adoption.carry_out(self._socket, plan, say=self._say))
-        if placed.name == config.name:
+        if placed.name == config.name and not confined:
             placed = caller.run(
                 lambda to: to.within(self._project).applications.change(config.name, placement)
             )

@@ -6,6 +6,7 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
+from plait.compose import grants
 from plait.compose.client import Config
 from plait.frontends.engines import labels
 from plait.model.applications import Application, ApplicationService, Mode
@@ -84,6 +85,7 @@ class Placement:
             mode=_mode(self.config, name, has_port=bool(networks)),
             networks=networks,
             groups=labels.read_groups(service.labels) if networks else (),
+            grant=grants.of_service(self.config, name) if networks else None,
         )
 
 

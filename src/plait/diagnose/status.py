@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.diagnose.applications import application_problems
+from plait.diagnose.confinement import confinement_problems
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.hooks import FEATURE_STATUS
 from plait.diagnose.problems import (
@@ -248,6 +249,8 @@ async def overview(store: Store) -> Overview:
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known
     }
+    members = list(readable(Admission, admitted.items))
+    of_admission += await confinement_problems(store, members, known)
     ports = await bound_ports(store)
     of_objects = (
         *await group_problems(store, known),
@@ -264,7 +267,7 @@ async def overview(store: Store) -> Overview:
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
         others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported),
-        copies=await _hosts_with_copy(shared, known, list(readable(Admission, admitted.items))),
+        copies=await _hosts_with_copy(shared, known, members),
     )
 
 

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from plait.diagnose.agent_view import REJOIN, REMOVED
 from plait.model.faults import FaultKind
 
 _warning = partial(FaultKind, is_warning=True)
@@ -312,6 +313,7 @@ MANAGER_CLOSED = FaultKind(
 STORE_SILENT = FaultKind(
     "store-silent", "{url} gives no answer ({error})", "start the store, or correct option store"
 )
+HOST_REMOVED = FaultKind("host-removed", REMOVED, REJOIN)
 ETCD_SILENT = FaultKind(
     "managers-silent",
     STORE_SILENT.text,

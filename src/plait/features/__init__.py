@@ -91,6 +91,8 @@ STATUS = HookPath("states:overviews")
 """Objects whose state is a part of `plait status`."""
 OPENINGS = HookPath("host:openings")
 """Ports that the host's firewall must allow, for `plait cluster firewall`."""
+GRANTS = HookPath("grants:RULES")
+"""Its objects that a confined host may write."""
 REMOVAL = HookPath("host:remove")
 """The removal of its parts from a host that leaves. Raises MachineError, NamespaceUnusable, OSError."""
 
@@ -160,7 +162,7 @@ FEATURES = (
     ),
     Feature(
         "https",
-        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, REMOVAL),
+        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, GRANTS, REMOVAL),
         (
             Command("http", "Host names at which services are served by HTTPS.", _ACCESS, before="floating"),
             Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from plait import former_names
 from plait.model.messages import PlaitError
+from plait.store.api import StoreDenied
 
 
 def counted(count: int, thing: str) -> str:
@@ -27,6 +28,10 @@ class IntentError(PlaitError):
         super().__init__(problem, way_out)
         self.problem = problem
         self.way_out = way_out
+
+
+class NotGranted(IntentError, StoreDenied):
+    """A manager has refused the commit of a confined host."""
 
 
 class SoughtName(NamedTuple):

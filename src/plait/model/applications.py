@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Port, ProjectObject
+from plait.model.grants import Grant
 from plait.model.policy import Action, Group
 
 MAX_SERVICES = 500
@@ -38,6 +39,7 @@ class ApplicationService(msgspec.Struct, frozen=True, kw_only=True, gc=False, om
     """A service without `hosts` is not placed, and may start anywhere.
 
     `networks` and `groups`: the names of its networks, and those in its labels, at the last move.
+    `grant`: all else that its containers need on a confined host.
     """
 
     name: str
@@ -45,6 +47,7 @@ class ApplicationService(msgspec.Struct, frozen=True, kw_only=True, gc=False, om
     mode: Mode = Mode.SERVER
     networks: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
+    grant: Grant | None = None
 
     def __post_init__(self) -> None:
         service_name(self.name)
@@ -95,6 +98,17 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     def workload(self, service: str) -> str:
         """Return the `Port.workload` of a service's containers."""
         return f"{self.name}/{service}"
+
+    def grant_of(self, service: ApplicationService) -> Grant:
+        """Return the grant that a confined host has while the service is placed on it."""
+        further = service.grant or Grant()
+        return replace(
+            further,
+            project=self.project,
+            networks=service.networks,
+            groups=(*service.groups, *further.groups),
+            workloads=(self.workload(service.name),),
+        )
 
     def with_services(self, services: Iterable[ApplicationService]) -> Self:
         """Return it with exactly these services. Of two with one name, the later counts."""

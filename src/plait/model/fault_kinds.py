@@ -22,6 +22,27 @@ UNREADABLE_ADMISSION = FaultKind(
 UNREADABLE_REPORT = FaultKind(
     "report-unreadable", "its report can't be read ({error})", "restart that program, or upgrade this one"
 )
+CONFINED_WRITE = FaultKind(
+    "confined-write-refused",
+    "a manager has refused a change by a confined host within the last hour",
+    "grant it with 'plait host confine', or examine that host",
+    is_warning=True,
+)
+CONFINED_QUOTA = FaultKind(
+    "confined-over-quota",
+    "the confined host {host} has exceeded its quota in the store, and may not write",
+    "examine it, then run 'plait host confine {host}'",
+)
+CONFINED_DUTY = FaultKind(
+    "confined-duty",
+    "other hosts drop packets of the confined host {host}, because {duty}",
+    "move that to another host, or run 'plait host confine {host} --undo'",
+)
+CONFINEMENT_UNCHECKED = FaultKind(
+    "confinement-unchecked",
+    "host {host} believes all that it receives from {confined}",
+    "upgrade it, and give it the cluster's options for encryption and reach",
+)
 DELETED_HOST_READS = FaultKind(
     "deleted-host-reads",
     "the deleted host {host} can still read the store",

@@ -14,7 +14,7 @@ class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     """A join token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
 
     `uses` None: any number. `for_managers`: it also admits managers, which get the CA's key.
-    `grants`: as in `Admission`.
+    `grants`: as in `Admission`; it then admits only `host`, because services are placed by a host's name.
     """
 
     kind: ClassVar[str] = "join token"
@@ -23,6 +23,7 @@ class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     uses: int | None = None
     for_managers: bool = False
     grants: tuple[Grant, ...] | None = None
+    host: str = ""
 
 
 class Admission(Entity, frozen=True, kw_only=True, gc=False):
@@ -33,7 +34,8 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     Plait needs no right to other hosts' records, and never gets it back. `proven_key`: a hash of the key
     with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
     `mesh_pin`: the address and the public key that are this host's in the mesh. `grants`: it is confined to
-    these, and to the services that are placed on it; None: it is not confined.
+    these, and to the services that are placed on it; None: it is not confined. `is_read_only`: it is
+    confined, and has exceeded its quota.
     """
 
     kind: ClassVar[str] = "admission"
@@ -50,6 +52,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     proven_key: str = ""
     mesh_pin: tuple[str, ...] = ()
     grants: tuple[Grant, ...] | None = None
+    is_read_only: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -81,7 +84,7 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `former_authorities`: the fingerprints of the CAs that the cluster had before. `source`, `revision` and
     `digest` identify the copy that it used, unless the operator chose to lose changes. `lost`: the managers
-    that it shut out. `id` distinguishes two recoveries of one term.
+    that it shut out. `id` distinguishes two recoveries of one term. `confined`: see `trust.py`.
     """
 
     term: int = 0
@@ -91,12 +94,13 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     digest: str = ""
     lost: tuple[str, ...] = ()
     id: str = ""
+    confined: str = ""
 
     def is_same_as(self, other: "Recovery") -> bool:
         """Earlier versions write no id, and drop that of a later one."""
         if self.id and other.id:
             return self.id == other.id
-        return msgspec.structs.replace(self, id=other.id) == other
+        return msgspec.structs.replace(self, id=other.id, confined=other.confined) == other
 
 
 def enforces_roles(version: str) -> bool:

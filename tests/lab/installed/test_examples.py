@@ -107,7 +107,7 @@ store dump plait.dump
 """Paragraphs of commands. An example has to succeed after one of the paragraphs."""
 
 NEEDS_MORE = re.compile(
-    r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|rotate-key)|port (un)?plug)\b"
+    r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|confine|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
     r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt)"
 )

@@ -155,3 +155,10 @@ def test_a_lost_manager_is_sought_for_a_month_and_a_healthy_member_never() -> No
     records = of_term(1) | dict(fork_records([fork]))
     assert rivals.missing_hosts(records, "h2", 0) == {"192.0.2.1": "h1", "192.0.2.3": "h3"}
     assert rivals.missing_hosts(records | {keys.health("h3"): b""}, "h2", rivals.SOUGHT_FOR_S) == {}
+
+
+async def test_a_lost_confinement_is_reported(old, tmp_path) -> None:
+    new = await recovered(old, tmp_path / "h2")
+    await old.commit([], [Put(keys.admitted("h3"), encode(replace(H3, grants=())))])
+    await keep(old, tmp_path / "h1")
+    assert await keep(new, tmp_path / "h1") == ["the confinement of h3 was created"]

@@ -109,7 +109,7 @@ async def test_a_host_counts_as_dead_while_its_tunnels_end_at_another_hosts_addr
         await asyncio.Event().wait()
 
     reader, screen, refusals = Identities(H1, [H3]), HostScreen(), Refusals()
-    screen.check_by(reader.objection_to, refusals)
+    screen.check_by(lambda host: reader.objection_to(host) or host, refusals)
     async with aclosing(screen.around(living)()) as events:
         assert await anext(events) == HostDown("h2")
         assert refusals.text == "host h2 is refused (its address 198.19.0.3 belongs to host h3)"

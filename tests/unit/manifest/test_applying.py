@@ -6,9 +6,9 @@ from tests.unit.manifest.stores import apply, export, project, revision
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import Document
 
-from plait.frontends.engines.domain_groups import destination, groups_for
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.closing import closed_group
+from plait.intent.domain_groups import destination, groups_for
 from plait.intent.external.publishing import PortNumber
 from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits

@@ -166,6 +166,7 @@ CHANGE_NO_PROJECT = (
     *("api token", "cluster", "controller", "gossip keys", "host add", "host rotate-key", "store", "proxy"),
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
+    "host confine",
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),

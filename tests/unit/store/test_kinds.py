@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from plait.cluster.etcd.roles import OF_HOSTS, OF_MANAGERS
+from plait.cluster.etcd.key_ranges import OF_HOSTS, OF_MANAGERS
 from plait.diagnose.bundle.redaction import Redactor
 from plait.model.entities import Entity, Port, Subnet
 from plait.model.policy import AddressEntry

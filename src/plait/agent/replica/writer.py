@@ -297,7 +297,8 @@ class Writer:
         if self.tidy is None:
             return
         try:
-            await self.tidy(Intent(self._store, project=docker.project), docker)
+            if not (await self._store.get([keys.confined(self._host)])).items:  # It removes no network.
+                await self.tidy(Intent(self._store, project=docker.project), docker)
         except (IntentError, Invalid) as error:
             self._records.note(_UNTIDY, docker.id, docker if isinstance(error, Stale) else None)
             raise

@@ -55,6 +55,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     from plait.agent.agent import run
     from plait.agent.part import Task
     from plait.agent.restarts import Restarts
+    from plait.cluster.confinement.forwarding import for_member
     from plait.doctor.member import wait_while_cloned
     from plait.features.encryption.membership import choose_vtep
     from plait.net.unix_socket import SocketUnusable
@@ -74,7 +75,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
         with recording:
             address = _own_address(config)
             asyncio.run(wait_while_cloned(config, address))
-            begins_anew = asyncio.run(run(config, address, extensions, choose_vtep))
+            begins_anew = asyncio.run(run(config, address, extensions, choose_vtep, for_member))
     except* (StoreError, OSError, SocketUnusable) as group:
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
     if begins_anew:

@@ -25,6 +25,8 @@ from plait.cli.cluster.steps import (
 )
 from plait.cli.commands import local_command, refuse_given
 from plait.cli.session import Session
+from plait.model.grants import Grant, merged
+from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.operation import examples
 from plait.operations.results import named
 
@@ -45,7 +47,7 @@ class Duration(click.ParamType[float]):
         return int(text[:-1]) * DURATIONS[text[-1]]
 
 
-@local_command("plait cluster token --lasts 1h --uses 3")
+@local_command("plait cluster token --lasts 1h --uses 3", "plait cluster token --confined h3")
 @click.option(
     "--manager",
     "for_managers",
@@ -67,6 +69,13 @@ class Duration(click.ParamType[float]):
     help="How many hosts the token admits [default: any number].",
 )
 @click.option("--withdraw", is_flag=True, help="Revoke all existing join tokens instead.")
+@click.option(
+    "--confined",
+    metavar="HOST",
+    help="Admit only this host, once, and confine it to the services that are placed on it and to the "
+    "following options.",
+)
+@grant_options
 @address_option
 def token(
     session: Session,
@@ -74,14 +83,22 @@ def token(
     lasts_s: float,
     uses: int | None,
     withdraw: bool,
+    confined: str | None,
     address: tuple[str, ...],
+    **granted: tuple[str, ...],
 ) -> None:
     """Create a join token, and print the command that joins other hosts. Run this on a manager."""
     from plait.cluster.admission import admission
+    from plait.cluster.confinement import confining
     from plait.cluster.etcd import etcd
 
     if withdraw:
-        refuse_given("for_managers", "lasts_s", "uses", "address", beside="--withdraw")
+        refuse_given("for_managers", "lasts_s", "uses", "address", "confined", beside="--withdraw")
+    if confined is not None:
+        refuse_given("for_managers", "uses", beside="--confined")
+        admission.check_name(confined)
+    elif option := next(filter(granted.get, granted), None):
+        raise click.UsageError(f"--{option} is a grant for a confined host: add --confined HOST")
     files = manager_files()
     if withdraw:
 
@@ -98,11 +115,30 @@ def token(
             f"Hosts must also reach the store at {', '.join(own)}, until you run "
             f"'plait cluster set-address {unknown[0]}'."
         )
-    invite(session, address or own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
+    if confined is None:
+        invite(session, address or own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
+        return
+
+    async def checked_grants() -> tuple[Grant, ...]:
+        async with etcd.store(files) as store:
+            await confining.check_cluster(store)
+            return merged(await read_grants(store, session.project, **granted))
+
+    grants = run(checked_grants())
+    invite(
+        session, address or own, lasts_s=lasts_s, uses=1, for_managers=False, confined=confined, grants=grants
+    )
 
 
 def invite(
-    session: Session, addresses: tuple[str, ...], *, lasts_s: float, uses: int | None, for_managers: bool
+    session: Session,
+    addresses: tuple[str, ...],
+    *,
+    lasts_s: float,
+    uses: int | None,
+    for_managers: bool,
+    confined: str = "",
+    grants: tuple[Grant, ...] = (),
 ) -> None:
     """Print the command that joins other hosts, and the ports that firewalls must allow."""
     from plait.cluster.admission import admission
@@ -115,19 +151,31 @@ def invite(
 
     files = Files()
 
-    async def work() -> str:
+    async def work() -> tuple[str, list[str]]:
         async with open_members(files) as members:
             store = (await members.choose()).store
-            return await admission.permit(
-                store, expires_at=time.time() + lasts_s, uses=uses, for_managers=for_managers
+            secret = await admission.permit(
+                store,
+                expires_at=time.time() + lasts_s,
+                uses=uses,
+                for_managers=for_managers,
+                confined=confined,
+                grants=grants,
             )
+            return secret, await admission.confined_hosts(store)
 
+    secret, untrusted = run(work())
     authority = certificates.fingerprint(files.authorities.read_bytes())
-    token = str(Token(authority, run(work()), addresses[0], JOIN_PORT, addresses[1:]))
+    token = str(Token(authority, secret, addresses[0], JOIN_PORT, addresses[1:]))
     invitation = {"token": token, "address": addresses[0], "addresses": list(addresses), "port": JOIN_PORT}
-    session.printer.answer(invitation, [f"plait cluster join {token}"], of="token")
+    name = f" --name {confined}" if confined else ""
+    session.printer.answer(invitation, [f"plait cluster join {token}{name}"], of="token")
     if session.is_for_people:
-        say("\nRun this on each other host.")
+        say(f"\nRun this on {confined or 'each other host'}.")
+        for host in () if confined else untrusted:
+            say(
+                f"Keep it from the confined host {host}, which needs 'plait cluster token --confined {host}'."
+            )
         ipv4 = [each for each in addresses if ":" not in each]
         if not any(map(is_public, ipv4 or addresses)):
             say(

@@ -136,6 +136,9 @@ def init(
 @click.option(
     "--force", is_flag=True, help="On a member, give up a recovery and return to a manager from before it."
 )
+@click.option(
+    "--trust", metavar="HOST", help="On a member, follow a recovery from this confined host's copy."
+)
 @name_option
 @address_option
 @_no_docker
@@ -145,6 +148,7 @@ def join(
     session: Session,
     token: str,
     force: bool,
+    trust: str | None,
     name: str | None,
     address: tuple[str, ...],
     leaves_docker: bool,
@@ -184,7 +188,7 @@ def join(
             carry_out([_forget_original(files)], is_dry=is_dry)
         if files.is_member and not is_clone:
             follow = returning.preview if is_dry else returning.return_to
-            run(follow(files, read, Copies(options_with({}).state_dir), say, is_forced=force))
+            run(follow(files, read, Copies(options_with({}).state_dir), say, is_forced=force, trusts=trust))
             host, may_manage = member_name(files), False
             # A dry run has not followed a new CA, and its store may be lost.
             if joining.is_of(files, read):
@@ -308,6 +312,7 @@ def uninstall() -> None:
 
     if networks := docker.own_networks():
         say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
+        say("to keep an adopted one, install Plait again, and run 'plait docker adopt --undo NETWORK'")
     carry_out(docker.undo_steps(say))
     options = options_with({})
     leave_mesh(options)

@@ -100,6 +100,8 @@ def _describe(plan: "Plan") -> None:
         time.strftime(", and was written at %Y-%m-%d %H:%M:%S %Z", time.localtime(made_at)) if made_at else ""
     )
     say(f"the copy has {len(plan.copy.records)} records{when}")
+    if host := plan.recovery.confined:
+        say(f"the copy comes from the confined host {host}, so other hosts join with --trust {host}")
     for fork in plan.forks[:1]:
         for change in changes_between(history_of(plan.copy).policy, fork.policy):
             say(f"the copy lacks a change: {change}")

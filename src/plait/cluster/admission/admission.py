@@ -3,6 +3,7 @@
 Rule 1: a name belongs to the first host that joins with it, until `plait host delete`.
 Rule 2: a host whose join was interrupted may repeat it, with the same token and from the same address.
 Rule 3: a member may join again with its key, or after a reinstallation from the address of its dead host.
+Rule 4: no token releases a confined member, or changes its grants.
 """
 
 import secrets
@@ -12,6 +13,8 @@ import msgspec
 
 from plait.cluster.admission import tokens
 from plait.cluster.admission.join_protocol import AskToJoin, AskToRenew, AskToRevive
+from plait.cluster.confinement.reading import Reading
+from plait.cluster.confinement.rights import admission_writes
 from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
@@ -20,9 +23,11 @@ from plait.intent.errors import IntentError, InUse, NotFound, Taken
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.grants import Grant
 from plait.model.membership import Admission, ClusterSettings, StoredJoinToken
 from plait.store import keys
 from plait.store.api import ABSENT, Delete, Item, KeyAt, Put, Store, Write
+from plait.store.reads import readable
 
 LONGEST_NAME = 64 - len(certificates.MANAGER)
 """A certificate's common name has 64 characters at most (RFC 5280, appendix A.1)."""
@@ -50,10 +55,24 @@ async def settings(store: Store) -> ClusterSettings:
     return decode(ClusterSettings, item.value)
 
 
-async def permit(store: Store, *, expires_at: float, uses: int | None, for_managers: bool) -> str:
-    """Record a new join token, and return its secret."""
+async def permit(
+    store: Store,
+    *,
+    expires_at: float,
+    uses: int | None,
+    for_managers: bool,
+    confined: str = "",
+    grants: tuple[Grant, ...] = (),
+) -> str:
+    """Record a new join token, and return its secret. `confined`: its only host, which gets `grants`."""
     secret = certificates.base32(secrets.token_bytes(16))
-    written = StoredJoinToken(expires_at=expires_at, uses=uses, for_managers=for_managers)
+    written = StoredJoinToken(
+        expires_at=expires_at,
+        uses=uses,
+        for_managers=for_managers,
+        host=confined,
+        grants=grants if confined else None,
+    )
     await store.commit([], [Put(keys.permit(tokens.digest(secret)), encode(written))])
     return secret
 
@@ -103,17 +122,36 @@ async def admit(
             raise NotPermitted(
                 asked.lack_of_room, "free some disk space, or join with a token that is not for managers"
             )
-        pin = known.mesh_pin if known else ()
+        member = msgspec.structs.replace(
+            admission,
+            mesh_pin=known.mesh_pin if known else (),
+            grants=known.grants if known and known.is_confined else permit.grants,
+            is_read_only=known is not None and known.is_read_only,
+        )
+        _check_confinement(member, permit, asked)
         writes = [
-            Put(admission_key, encode(msgspec.structs.replace(admission, mesh_pin=pin))),
+            *await admission_writes(reading := Reading(store), member),
             *(() if is_repeated else _count_use(token_key, permit)),
         ]
         compares = [
             KeyAt(key, items[key].revision if key in items else ABSENT) for key in (token_key, admission_key)
         ]
-        return Plan(permit, tuple(compares), tuple(writes))
+        return Plan(permit, (*compares, *reading.compares.values()), tuple(writes))
 
     return await carry_out(store, make, f"host {asked.host!r}")
+
+
+def _check_confinement(member: Admission, permit: StoredJoinToken, asked: AskToJoin) -> None:
+    if permit.host not in ("", member.host):
+        raise NotPermitted(f"this token admits only host {permit.host!r}", f"add --name {permit.host}")
+    if member.is_confined and not asked.forwards:
+        raise NotPermitted(f"the version of Plait on {member.host!r} can't run confined", "upgrade it first")
+
+
+def _refuse_confined(member: Admission) -> None:
+    if member.is_confined:
+        remedy = f"run 'plait host confine {member.host} --undo' on a manager first"
+        raise NotPermitted(f"host {member.host!r} is confined", remedy)
 
 
 def _is_same_host(known: Admission, new: Admission, items: Mapping[str, Item]) -> bool:
@@ -131,6 +169,7 @@ async def promote(store: Store, host: str, secret: str, now: float) -> None:
         before = _admission_of(items, host)
         if before.is_manager:
             return Plan(None, (), ())
+        _refuse_confined(before)
         permit = _valid_token(items.get(token_key), now)
         if not permit.for_managers:
             remedy = "create a manager token with 'plait cluster token --manager'"
@@ -221,6 +260,11 @@ async def managers(store: Store) -> list[Admission]:
     return [member for member in members if member.is_manager]
 
 
+async def confined_hosts(store: Store) -> list[str]:
+    members = readable(Admission, (await store.snapshot(keys.ADMITTED)).items)
+    return [member.host for member in members if member.is_confined]
+
+
 async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
     """Whether this token admitted the member and is a manager token. Raises NotPermitted."""
     token_key = keys.permit(tokens.digest(secret))
@@ -235,9 +279,11 @@ async def delete(store: Store, host: str, *, asked_by: str) -> None:
     Raises NotPermitted, NotFound, InUse, Invalid.
     """
     check_name(host)
-    _admission_of((await store.get([keys.admitted(asked_by)])).items, asked_by)
+    asking = _admission_of((await store.get([keys.admitted(asked_by)])).items, asked_by)
     if host == asked_by:
         await forget(store, host)
+    elif asking.is_confined:
+        raise NotPermitted(f"host {asked_by!r} is confined", "run this on a manager")
     elif await is_manager(store, host):
         raise NotPermitted(f"host {host!r} is a manager", f"run 'plait cluster demote {host}' on a manager")
     else:

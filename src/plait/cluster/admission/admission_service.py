@@ -23,15 +23,19 @@ from plait.cluster.admission.join_protocol import (
     AskAuthorities,
     AskForAuthority,
     AskForHistory,
+    AskToCommit,
     AskToDelete,
     AskToJoin,
     AskToRenew,
     AskToRevive,
     Authorities,
     Authority,
+    CommitOutcome,
     Deleted,
     Refused,
 )
+from plait.cluster.confinement.committing import Committer
+from plait.cluster.confinement.upkeep import keep_confined
 from plait.cluster.etcd import learners, managing
 from plait.cluster.etcd.etcd import by_voter, service
 from plait.cluster.etcd.etcd_members import EtcdMember, EtcdMembers
@@ -46,20 +50,22 @@ from plait.cluster.recovery.rivals import RivalSearch
 from plait.cluster.services import MachineError
 from plait.input_file import load_key_pair
 from plait.intent.cluster import acceptance
-from plait.intent.errors import IntentError
+from plait.intent.errors import IntentError, NotGranted
 from plait.model.checks import Invalid
 from plait.model.domains import is_public
 from plait.model.mesh import endpoint
 from plait.net.notify import Notifier
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import Conflict, StoreError
 
 log = structlog.get_logger("plait.manager")
 
 MAX_CONNECTIONS = 256
 
-_StoreQuestion = AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete | AskForHistory
-_Answer = Authorities | Admitted | Authority | Deleted | History | Refused
+_StoreQuestion = (
+    AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete | AskForHistory | AskToCommit
+)
+_Answer = Authorities | Admitted | Authority | CommitOutcome | Deleted | History | Refused
 
 
 class Manager:
@@ -82,6 +88,7 @@ class Manager:
         unit = service(files).removesuffix(".service")
         self._users_of = partial(Users, etcd_port=etcd_port, unit=unit, turn=asyncio.Lock())
         self._connections = 0
+        self._committer = Committer()
         name = certificates.common_name(files.server.certificate.read_bytes())
         self._host = name.removeprefix(certificates.MANAGER)
         self._rivals = RivalSearch(members.own.store, self._host)
@@ -103,6 +110,7 @@ class Manager:
             tasks.create_task(Reports(own.store).run(), name="reports")
             tasks.create_task(learners.remove_abandoned(own.store, own.admin), name="learners")
             tasks.create_task(pins.keep_pinned(own.store), name="pins")
+            tasks.create_task(keep_confined(own.store), name="confinements")
             tasks.create_task(self._rivals.run(), name="rivals")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -110,7 +118,7 @@ class Manager:
         try:
             async with asyncio.timeout(join_protocol.WITHIN_S):
                 if self._connections <= MAX_CONNECTIONS:
-                    line = await reader.readline()
+                    line = await _read_request(reader, is_member=bool(_client_name(writer)))
                     answer = await self._answer(line, writer)
                     writer.write(msgspec.json.encode(answer) + b"\n")
                     await writer.drain()
@@ -167,8 +175,20 @@ class Manager:
                 await admission.check_token(member.store, secret, time.time())
                 snapshot = await member.store.snapshot(keys.ROOT)
                 return await asyncio.to_thread(lambda: history_of(standby.copy_of(snapshot)))
+            case AskToCommit():
+                return await self._commit(member, _authenticated_host(writer), question)
             case never:
                 assert_never(never)
+
+    async def _commit(self, member: EtcdMember, host: str, asked: AskToCommit) -> CommitOutcome:
+        compares = asked.compares
+        try:
+            outcome = await self._committer.commit(member.store, host, compares, asked.changes)
+        except NotGranted as error:
+            return CommitOutcome(refusal=(error.problem, error.way_out))
+        if isinstance(outcome, Conflict):
+            return CommitOutcome(failed=tuple(map(compares.index, outcome.failed)))
+        return CommitOutcome(outcome.revision if outcome else None)
 
     async def _join(self, member: EtcdMember, asked: AskToJoin, address: str) -> Admitted:
         signer = self._files.signer()
@@ -221,6 +241,18 @@ class Manager:
             mesh_network=settings.mesh_network,
             recovery=self._files.recovery(),
         )
+
+
+async def _read_request(reader: asyncio.StreamReader, *, is_member: bool) -> bytes:
+    """Return one line. Raises ValueError if it is too long."""
+    line, limit = b"", join_protocol.MAX_MEMBER_BYTES if is_member else join_protocol.MAX_BYTES
+    while chunk := await reader.read(join_protocol.MAX_BYTES):
+        part, end, _ = chunk.partition(b"\n")
+        if len(line := line + part) > limit:
+            raise ValueError("the request is too long")
+        if end:
+            break
+    return line
 
 
 def _preferred_endpoint(endpoints: list[str]) -> str:

@@ -9,8 +9,9 @@ import asyncio
 import errno
 import ssl
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, TypeVar
+from typing import Annotated, Any, Literal, Self, TypeVar
 
 import msgspec
 
@@ -22,11 +23,15 @@ from plait.input_file import load_key_pair
 from plait.model import checks
 from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, WrittenSince
 
 JOIN_PORT = 7950
 """The TCP port on which managers listen."""
 MAX_BYTES = 1 << 16
 """The maximum size of a request or a response."""
+MAX_MEMBER_BYTES = 1 << 20
+"""The maximum size of a member's request, which may be a commit."""
+_COMPARES = (KeyAt, WrittenSince, PrefixUnchanged)
 _MAX_HISTORY_BYTES = 64 << 20
 WITHIN_S = 10.0
 GREETS_WITHIN_S = 5.0
@@ -67,6 +72,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     `lack_of_room` is the reason why the host can't be a manager; only the cluster knows whether its token
     makes it one. `takes_mesh` is true if its version of Plait takes the mesh's options from the response.
     A host that `returns` has flows from the cluster's former store, and accepts the present one.
+    One that `forwards` can send its commits to a manager.
     """
 
     secret: str
@@ -76,6 +82,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     lack_of_room: str = ""
     takes_mesh: bool = False
     returns: bool = False
+    forwards: bool = False
 
 
 class AskToRenew(Question, frozen=True, tag="renew"):
@@ -115,6 +122,36 @@ class AskForAuthority(Question, frozen=True, tag="authority"):
     """
 
     secret: str = ""
+
+
+class AskToCommit(Question, frozen=True, tag="commit"):
+    """A confined host's commit. A compare is its kind's place in `_COMPARES`, a key and a revision.
+
+    `changes`: values by key, and None for a removal. They have no lease.
+    """
+
+    conditions: tuple[tuple[Literal[0, 1, 2], str, Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]], ...] = ()
+    changes: dict[str, bytes | None] = msgspec.field(default_factory=dict)
+
+    @classmethod
+    def of(cls, compares: Sequence[Compare], changes: dict[str, bytes | None]) -> Self:
+        conditions: Any = ((_COMPARES.index(type(c)), *msgspec.structs.astuple(c)) for c in compares)
+        return cls(tuple(conditions), changes)
+
+    @property
+    def compares(self) -> list[Compare]:
+        return [_COMPARES[kind](key, Revision(revision)) for kind, key, revision in self.conditions]
+
+
+class CommitOutcome(msgspec.Struct, frozen=True):
+    """The commit's `revision`, the places of the compares that have `failed`, or a problem with its remedy.
+
+    With none of them, the host is not a confined member.
+    """
+
+    revision: Revision | None = None
+    failed: tuple[int, ...] = ()
+    refusal: tuple[str, str] | None = None
 
 
 class Authorities(msgspec.Struct, frozen=True):
@@ -176,7 +213,7 @@ class NoAnswer(NotAdmitted):
     """This manager did not answer, but another one may."""
 
 
-A = TypeVar("A", Authorities, Admitted, Authority, Deleted, History)
+A = TypeVar("A", Authorities, Admitted, Authority, CommitOutcome, Deleted, History)
 
 
 async def ask_unverified(address: str, port: int, greeting: Greeting | None = None) -> Authorities:

@@ -99,6 +99,7 @@ async def ask_to_join(token: Token, host: str, key: bytes, *, returns: bool = Fa
         lack_of_room=etcd.lack_of_room(),
         takes_mesh=True,
         returns=returns,
+        forwards=True,
     )
     return await join_protocol.ask(token.address, token.port, question, Admitted, trusted=trusted)
 

@@ -15,6 +15,7 @@ from plait.cluster.machine import addresses
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Step
+from plait.intent.cluster.docker import docker_networks
 from plait.intent.errors import counted
 from plait.store import keys
 from plait.store.api import Store, StoreDenied, StoreError
@@ -47,7 +48,14 @@ class Leaver:
 
     async def _check_empty(self) -> None:
         async with self._open_store() as store:
-            if ports := await self._count_ports(store):
+            ports = await self._count_ports(store)
+            networks = [] if ports is None else await docker_networks(store, self.host)
+            if adopted := " ".join(sorted(network.bridge.name for network in networks if network.bridge)):
+                raise MachineError(
+                    f"host {self.host!r} has adopted networks, which need its agent: run 'plait docker adopt "
+                    f"--undo {adopted}' first, or leave with --force"
+                )
+            if ports:
                 raise MachineError(
                     f"host {self.host!r} has {counted(ports, 'port')}: move or delete them first ('plait "
                     f"port list --host {self.host}'), or leave with --force"

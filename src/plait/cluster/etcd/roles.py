@@ -2,7 +2,7 @@
 
     manager     writes everything: its disk has the CA's key anyway
     member      writes intent, as Docker's plugin and commands do; no host's records, nothing of the managers
-    host:NAME   writes the records of that host
+    host:NAME   writes the records of that host; a confined host has only this role
     host        for hosts of an earlier version, which write `reach/` themselves: as member, and all records
 
 All hosts read everything. etcd grants ranges of keys, so the host's name comes first in its own keys.
@@ -10,6 +10,7 @@ All hosts read everything. etcd grants ranges of keys, so the host's name comes 
 
 from collections.abc import Iterable
 
+from plait.cluster.etcd.key_ranges import OF_HOSTS, OF_MANAGERS, confined_keys, member_keys, own_folders
 from plait.cluster.pki import certificates
 from plait.model.membership import Admission
 from plait.store import keys
@@ -17,22 +18,6 @@ from plait.store.etcd.admin import Range
 from plait.store.limits import after_prefix
 
 MANAGER, MEMBER, EARLIER = "manager", "member", "host"
-
-OF_MANAGERS = (
-    keys.CLUSTER,
-    keys.ADMITTED,
-    keys.POOL,
-    keys.ROOT + "api/",
-    keys.REKEY,
-    keys.ROOT + "observation/",
-    keys.SEALED,
-    keys.ETCD_RESTART,
-)
-"""Prefixes that only managers write."""
-_KEY_PER_HOST = (keys.HOSTS, keys.HEALTH, keys.MESH, keys.WRITTEN, keys.HELD)
-_FOLDER_PER_HOST = (keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS)
-OF_HOSTS = (*_KEY_PER_HOST, *_FOLDER_PER_HOST, keys.REACH)
-"""Prefixes of the hosts' records. Managers write `reach/` for the members (`reports.py`)."""
 
 
 def shared() -> dict[str, set[Range]]:
@@ -44,13 +29,16 @@ def shared() -> dict[str, set[Range]]:
     }
 
 
-def own(host: str) -> set[Range]:
+def own(member: Admission) -> set[Range]:
     """Return the permissions of a host's own role, which has the name of the host's user."""
-    single = (prefix + host for prefix in _KEY_PER_HOST)
-    folders = (f"{prefix}{host}/" for prefix in _FOLDER_PER_HOST)
+    reading = {Range(keys.ROOT, _after(keys.ROOT), is_writable=False)} if member.is_confined else set()
+    if member.is_read_only:
+        return reading
+    single = confined_keys(member.host) if member.is_confined else member_keys(member.host)
     return {
+        *reading,
         *(Range(key, key + "\0", is_writable=True) for key in single),
-        *(Range(folder, _after(folder), is_writable=True) for folder in folders),
+        *(Range(folder, _after(folder), is_writable=True) for folder in own_folders(member.host)),
     }
 
 
@@ -58,6 +46,8 @@ def of(member: Admission) -> set[str]:
     """Return the roles of a member's user."""
     if member.is_manager:
         return {MANAGER}
+    if member.is_confined:
+        return {certificates.HOST + member.host}
     return {MEMBER, certificates.HOST + member.host} if member.is_limited else {EARLIER}
 
 

@@ -153,7 +153,7 @@ class Users:
         self._addresses[host] = member.address
         user, wanted = certificates.HOST + host, roles.of(member)
         if user in wanted:
-            await self._admin.set_role(user, roles.own(host))
+            await self._admin.set_role(user, roles.own(member))
         await self._admin.set_user(user, wanted)
 
     async def _remove_user(self, host: str) -> None:

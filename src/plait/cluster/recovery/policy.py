@@ -23,8 +23,8 @@ Policy = dict[str, str]
 """Digests by titles such as "rule db/sql". Settings that have their defaults have the digest ""."""
 Fields = dict[str, Any]
 
-HOST, SETTINGS = "host ", "the settings of "
-"""The beginnings of the titles of members, and of the settings of rule 2."""
+HOST, CONFINEMENT, SETTINGS = "host ", "the confinement of ", "the settings of "
+"""The beginnings of the titles of members, of their grants, and of the settings of rule 2."""
 
 _NOT_CHOSEN = frozenset(
     {"id", "schema", "vni", "sequence", "slots", "barrier", "awaited", "chains", "lookups"}
@@ -95,6 +95,9 @@ def _of_cluster(records: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
     for key, value in records.items():
         if key.startswith(keys.ADMITTED):
             yield HOST + key.removeprefix(keys.ADMITTED), "member"
+            with suppress(msgspec.DecodeError, UnicodeDecodeError, KeyError):
+                grants = msgspec.json.decode(value, type=Fields)["grants"]
+                yield CONFINEMENT + key.removeprefix(keys.ADMITTED), digest(grants)
         elif key.startswith(keys.API_TOKENS):
             yield f"API token {key.removeprefix(keys.API_TOKENS)}", digest(value)
         elif key == keys.RESERVED_PORTS:

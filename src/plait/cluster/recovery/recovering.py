@@ -13,6 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.cluster import bootstrap, options, services, starting
+from plait.cluster.confinement.reading import Reading
+from plait.cluster.confinement.rights import confinement_writes
 from plait.cluster.etcd import etcd
 from plait.cluster.etcd.users import Users
 from plait.cluster.files import Files, write
@@ -125,6 +127,10 @@ async def fill(store: Store, plan: Plan, manager: Admission) -> None:
     """Write the plan's records to an empty store, and remove its lost managers. Raises StoreError."""
     for portion in commits(Put(*record) for record in _restored_records(plan, manager).items()):
         await store.commit([], portion)
+    # This host's confinement ends. The copy may lack the others, or have other ports than they list.
+    for member in members(plan.copy):
+        if member.is_confined:
+            await store.commit([], await confinement_writes(Reading(store), member.host))
     for host in plan.recovery.lost:
         await store.commit([], [Delete(keys.host(host))])
         await note_silence(store, host, time.time(), on_purpose=True)

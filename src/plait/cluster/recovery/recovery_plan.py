@@ -16,7 +16,7 @@ from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates, renewal
-from plait.cluster.recovery import rivals, standby
+from plait.cluster.recovery import rivals, standby, trust
 from plait.cluster.recovery.history import Fork, forks_after
 from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.services import MachineError
@@ -115,6 +115,8 @@ async def decide(
     managers = [member for member in admitted if member.is_manager and member.host != host]
     # A new machine may take the name of a host that still runs.
     others = [member for member in admitted if member.host != host or not files.is_member]
+    # A confined host must not prevent a recovery by posing as a manager. A real one is reported as a split.
+    others = [member for member in others if not member.is_confined]
     signer = None
     if files.is_manager:
         with suppress(*([MachineError] if is_forced else [])):
@@ -132,9 +134,11 @@ async def decide(
     )
     terms = {address: answer.recovery.term for address, answer in answers.items()}
     term = max(files.recovery().term, copy.recovery.term)
+    confined = trust.confined_source(admitted, copy, host)
     if not is_forced:
         # A file that the operator names may be from any store, so it proves nothing about this one.
         _refuse_needless(terms, term, is_outdated=is_outdated and is_own_copy, has_ca=signer is not None)
+        trust.prefer_unconfined(admitted, confined)
     before = settings_of(copy).authorities
     trusted = certificates.split_bundle(files.authorities.read_text()) if signer else []
     new = signer or certificates.new_authority(now)
@@ -161,6 +165,7 @@ async def decide(
             digest=copy.digest,
             lost=lost,
             id=identity,
+            confined=confined,
         ),
         authorities=tuple(dict.fromkeys((new.certificate.decode(), *trusted))),
         key=new.key,

@@ -20,17 +20,18 @@ from plait.cluster.admission.join_protocol import (
     NotAdmitted,
 )
 from plait.cluster.admission.tokens import Token
+from plait.cluster.confinement.forwarding import for_member
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, write
 from plait.cluster.pki.certificates import Identity
-from plait.cluster.recovery import following, losses, standby
+from plait.cluster.recovery import following, losses, recovery_plan, standby, trust
 from plait.cluster.recovery.history import History, history_of
 from plait.cluster.recovery.policy import ports_only_in
 from plait.cluster.recovery.standby_keeper import Keeper, dated_copy
 from plait.cluster.recovery.terms import Term
 from plait.cluster.steps import Say
 from plait.intent.cluster.docker import docker_networks, write_docker
-from plait.intent.errors import Stale, some
+from plait.intent.errors import NotGranted, Stale, some
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
 from plait.store import keys
@@ -41,11 +42,20 @@ from plait.tasks import closed_after
 _READS_WITHIN_S = 5.0
 
 
-async def preview(files: Files, token: Token, copies: standby.Copies, say: Say, *, is_forced: bool) -> None:
+async def preview(
+    files: Files,
+    token: Token,
+    copies: standby.Copies,
+    say: Say,
+    *,
+    is_forced: bool,
+    trusts: str | None = None,
+) -> None:
     """Print the changes of policy that `return_to` would lose."""
     try:
         trusted, theirs = await _term_at(token)
         _check_term(files, token, theirs, is_forced=is_forced)
+        _check_consent(files, token, theirs, copies, trusts)
         if theirs.recovery.is_same_as(files.recovery()):
             return
         history = await join_protocol.ask(
@@ -64,7 +74,13 @@ async def preview(files: Files, token: Token, copies: standby.Copies, say: Say, 
 
 
 async def return_to(
-    files: Files, token: Token, copies: standby.Copies, say: Say, *, is_forced: bool = False
+    files: Files,
+    token: Token,
+    copies: standby.Copies,
+    say: Say,
+    *,
+    is_forced: bool = False,
+    trusts: str | None = None,
 ) -> None:
     """Follow the manager that a token names, and have it admit this member again if necessary.
 
@@ -77,6 +93,7 @@ async def return_to(
             return  # The managers that this host knows may answer.
         raise
     _check_term(files, token, theirs, is_forced=is_forced)
+    _check_consent(files, token, theirs, copies, trusts)
     services.stop(services.RENEWAL_RUN)
     here, key = files.read(), files.host.key_or_new()
     changes_term = not theirs.recovery.is_same_as(here.recovery) and not (
@@ -167,9 +184,21 @@ async def _record_again(files: Files, networks: list[DockerNetwork], say: Say) -
         known = {network.id for network in await docker_networks(store, here.host)}
         for network in (network for network in networks if network.id not in known):
             try:
-                await write_docker(store, network)
+                await write_docker(for_member(here.store, store), network)
+            except NotGranted as error:
+                say(f"to do: {error}")
             except Stale:
                 say(f"to do: the cluster lacks the network of Docker's {network.id[:12]}: create it again")
+
+
+def _check_consent(
+    files: Files, token: Token, theirs: Term, copies: standby.Copies, trusts: str | None
+) -> None:
+    if not joining.is_of(files, token):
+        members = recovery_plan.members(copy) if (copy := copies.read_current()) else []
+        trust.check_consent(
+            members, theirs.recovery, host=files.read().host, address=token.address, trusted=trusts
+        )
 
 
 def _check_term(files: Files, token: Token, theirs: Term, *, is_forced: bool) -> None:

@@ -28,7 +28,7 @@ from plait.store.moving.records import is_portable, portable
 
 GENERATIONS = 7
 MEMBERSHIP = (
-    *(keys.SETTINGS, keys.PERMITS, keys.ADMITTED, keys.HOSTS),
+    *(keys.SETTINGS, keys.PERMITS, keys.ADMITTED, keys.CONFINED, keys.HOSTS),
     *(keys.RECOVERY, keys.FORKS, keys.FORK_POLICIES, keys.LOSSES),
 )
 

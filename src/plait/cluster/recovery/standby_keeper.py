@@ -23,7 +23,7 @@ from plait.model.formats import NewerFormat
 from plait.net.threads import to_its_end
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import Committed, Compacted, Put, Revision, Snapshot, Store, StoreError
+from plait.store.api import Committed, Compacted, Put, Revision, Snapshot, Store, StoreDenied, StoreError
 
 log = structlog.get_logger("plait.standby")
 
@@ -91,7 +91,11 @@ class Keeper:
         comparison, lost = await standby.compare(self._store, former), None
         if not comparison.is_same:
             lost = await asyncio.to_thread(_losses, former, await self._store.snapshot(keys.ROOT), file)
-            await losses.report(self._store, lost or {})
+            try:
+                await losses.report(self._store, lost or {})
+            except StoreDenied:  # A confined host only reports that it has a newer copy.
+                copies.keep_as_newer()
+                return list((lost or {}).values())
         if comparison.lacks_changes and lost is None:
             copies.keep_as_newer()
         elif comparison.is_same:
@@ -109,7 +113,8 @@ class Keeper:
         copy, policy = await asyncio.to_thread(dated_copy, snapshot, origin, self._last)
         await to_its_end(lambda: self._copies.write(standby.encode(copy), now))
         self._last = copy.origin
-        await losses.end_repeated(self._store, copy.membership, policy)
+        with suppress(StoreDenied):  # Managers keep copies, too.
+            await losses.end_repeated(self._store, copy.membership, policy)
         return snapshot.revision, len(snapshot.items)
 
     async def _until_changed(self, revision: Revision) -> None:

@@ -35,6 +35,7 @@ from plait.model.faults import FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
+from plait.store.api import StoreDenied
 from plait.store.open import split_url, without_password
 
 _WARN_DAYS = 21
@@ -181,6 +182,9 @@ async def _closed(addresses: dict[str, str], port: int) -> list[str]:
 async def store(facts: Facts) -> Results:
     """The store answers, and reports no problem of its own."""
     url = without_password(facts.config.store).partition("?")[0]
+    if isinstance(facts.cluster, StoreDenied) and member_files(facts.config):  # Every member may read.
+        yield Finding(faults.HOST_REMOVED())
+        return
     if isinstance(facts.cluster, Exception):
         port = split_url(url).netloc.rpartition(":")[2]
         fault = faults.STORE_SILENT(url=url, error=facts.cluster)

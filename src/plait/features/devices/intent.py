@@ -34,7 +34,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts, refuse_confined, refuse_older_agents
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
@@ -247,13 +247,17 @@ class Devices(NamedObjects[Device]):
                     "choose a host that runs an agent",
                 )
             await refuse_older_agents(self.store, DEVICES, "serve devices", host=host, way_out=remedy)
+        await refuse_confined(self.store, hosts, "serve devices")
         return tuple(dict.fromkeys(hosts))
 
     async def _best_host(self) -> str:
         """Return the first host that serves devices, and is not behind a NAT if possible. Raises NotFound."""
-        living, running, in_mesh = await self.store.snapshots([keys.HOSTS, keys.HEALTH, keys.MESH])
+        living, running, in_mesh, confined = await self.store.snapshots(
+            [keys.HOSTS, keys.HEALTH, keys.MESH, keys.CONFINED]
+        )
         hidden = {each.name for each in readable(MeshHost, in_mesh.items) if each.is_hidden}
         able = [each.name for each in readable(LiveHost, living.items) if DEVICES in each.abilities]
+        able = [name for name in able if keys.confined(name) not in confined.items]
         if not (able := [each for each in able if keys.health(each) in running.items]):
             raise NotFound("no host can serve a device", "start an agent of this version, or name a host")
         return min(able, key=lambda name: (name in hidden, name))

@@ -31,6 +31,7 @@ from plait.frontends.plugging import read_call
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
+from plait.model.grants import Confinement
 from plait.model.messages import Message
 from plait.net.files import write_secret
 from plait.net.namespaces import NamespaceUnusable
@@ -104,6 +105,7 @@ class ProxyCalls(Part):
             await self._loaded().check()
         return {
             "host": self._driver.config.host,
+            "is_confined": self._driver.config.host in self._driver.engine.view.ids(Confinement),
             "namespace": namespace_of(self._driver.config),
             "settings": msgspec.to_builtins(self._settings),
             "state": str(self._driver.engine.faults.state(COMPONENT, "ok")),

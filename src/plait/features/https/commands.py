@@ -113,6 +113,8 @@ def setup(
         ]
     check_root()
     shown = _ask(session, "proxy")
+    if shown.get("is_confined"):
+        raise click.ClickException(f"the confined host {shown['host']} can't run a proxy: use another host")
     if given and "proxies" not in shown:
         raise click.ClickException(_OLDER_AGENT)
     if directory is None and shown["settings"] and shown["settings"]["run_dir"] != str(unit.RUN_DIR):

@@ -15,9 +15,9 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.frontends.engines import labels
-from plait.frontends.engines.domain_groups import group_name
 from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import IntentError
+from plait.intent.domain_groups import group_name
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES

@@ -22,8 +22,8 @@ from typing import Protocol, cast
 import msgspec
 
 from plait import features
-from plait.frontends.engines.domain_groups import Destination, destination
 from plait.intent import Intent
+from plait.intent.domain_groups import Destination, destination
 from plait.intent.external.publishing import PortNumber, merged, parse_number
 from plait.intent.services.service_spec import HealthCheckChange, parse_health, parse_port
 from plait.model import checks

@@ -19,10 +19,10 @@ from contextlib import suppress
 
 import msgspec
 
-from plait.frontends.engines.domain_groups import remove_unused
 from plait.frontends.engines.options import NetworkOptions
 from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egress
 from plait.intent.cluster.docker import docked_networks, is_withdrawn, withdraw_network
+from plait.intent.domain_groups import remove_unused
 from plait.intent.egress import remove_own_router
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.listing import routers_on

@@ -27,12 +27,12 @@ from plait.frontends.engines.containers import (
     plan,
     problem_of,
 )
-from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.foreign_interfaces import foreign_interfaces
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
 from plait.intent import Intent, IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
+from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import fault_kinds
 from plait.model.checks import Invalid

@@ -60,13 +60,17 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
             raise Stale(f"network {docker.network} is being removed", "try again")
         if not {pool.subnet for pool in docker.pools} <= {subnet.id for subnet in view.subnets}:
             raise Stale(f"network {view.network.name!r} has other subnets by now", "try again")
-        docked = (await store.snapshot(keys.docked.prefix(docker.network))).items
-        beside = [_record(key) for key in docked]
-        if not docker.is_made and docker.groups:
+        docked, confined = await store.snapshots([keys.docked.prefix(docker.network), keys.CONFINED])
+        # The word of a confined host counts neither for the groups, nor for the network's removal.
+        beside = [
+            _record(key) for key in docked.items if keys.confined(key.split("/")[-2]) not in confined.items
+        ]
+        has_made = docker.is_made and keys.confined(docker.host) not in confined.items
+        if not has_made and docker.groups:
             beside = beside[:1]  # They agree, so one is enough to ask.
         others = await read_all(store, beside)
         known = {key: decode(DockerNetwork, item.value) for key, item in others.items()}
-        is_made = docker.is_made or any(each.is_made for each in known.values())
+        is_made = has_made or any(each.is_made for each in known.values())
         groups = docker.groups or tuple(sorted({group for each in known.values() for group in each.groups}))
         written = msgspec.structs.replace(docker, is_made=is_made, groups=groups)
         compares, writes = born(records_of(written))

@@ -7,7 +7,7 @@ from plait.model import checks
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Compare, Item, KeyAt, Reader
-from plait.store.reads import decode_all, read_all
+from plait.store.reads import read_all, readable
 
 
 def host_keys(host: str) -> list[str]:
@@ -41,7 +41,15 @@ async def refuse_older_agents(
     `wish` completes "can't …".
     """
     found = (await store.snapshot(keys.HOSTS) if host is None else await store.get([keys.host(host)])).items
-    hosts = decode_all(LiveHost, found)
+    hosts = readable(LiveHost, found)
     older = sorted(each.name for each in hosts if ability not in each.abilities)
     if older:
         raise IntentError(f"the agent of {some('host', older)} can't {wish} yet", way_out)
+
+
+async def refuse_confined(store: Reader, hosts: Sequence[str], duty: str) -> None:
+    """Raise IntentError if one of the hosts is confined. `duty` completes "can't …"."""
+    for key in await read_all(store, map(keys.confined, hosts)):
+        raise IntentError(
+            f"the confined host {key.removeprefix(keys.CONFINED)} can't {duty}", "choose another host"
+        )

@@ -8,7 +8,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_chang
 from plait.intent.errors import NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts, refuse_confined, refuse_older_agents
 from plait.intent.lookup.physical_networks import load_external, refuse_host_uplink
 from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
@@ -100,6 +100,7 @@ class Gateways(InProject):
             if gateway.routes_v4:
                 await refuse_older_agents(self.store, ROUTES_V4, "route IPv4 without SNAT")
             known = await known_hosts(self.store, hosts)
+            await refuse_confined(self.store, hosts, "be a gateway")
             plan = await self._plan(planned, state, gateway)
             last = plan.result
             cursors = [write for choice in choices.values() for write in choice.cursor()]

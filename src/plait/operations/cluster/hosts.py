@@ -13,6 +13,7 @@ from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
 from plait.model.host_uplink import is_private
+from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import BadParameter, Context, Operations, UsageError, names_of, timeout_option
 from plait.operations.results import Columns, Result, detailed, named, tabulated
@@ -207,6 +208,45 @@ async def _delete(context: Context, name: str) -> None:
         if context.store_url != Files().read().store:
             raise
         await delete_by_manager(Files(), name)
+
+
+class GrantRow(TypedDict):
+    """A grant of a confined host, as options. `source`: "host", or a service that is placed there."""
+
+    source: str
+    grant: str
+
+
+@host.operation("confine", "plait host confine h3", "plait host confine h3 --network web --name 'api-*'")
+@click.argument("host", shell_complete=names_of("host"))
+@grant_options
+@click.option("--only", is_flag=True, help="Replace the host's own grants with these options, or with none.")
+@click.option("--undo", is_flag=True, help="Give the host the rights of a member again.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only print the grants that it would have.")
+async def confine(
+    context: Context, host: str, only: bool, undo: bool, is_dry: bool, **given: tuple[str, ...]
+) -> Result[list[GrantRow]]:
+    """Confine a member to the containers that it runs, or add to its grants. Run this on a manager.
+
+    Root on a confined host can't change rules or pose as another host's container. Each service that an
+    application places there is granted, too.
+    """
+    from plait.cluster.confinement import confining
+
+    if undo and (only or is_dry or any(given.values())):
+        raise UsageError("--undo takes no other option", "leave the others out")
+    if undo:
+        await confining.release(context.store, host)
+        await confining.update_user(context.store_url, host)
+        return Result([], [f"host {host} is not confined"], "grant")
+    grants = await read_grants(context.store, context.intent.project, **given)
+    own, placed = await confining.confine(context.store, host, grants, replaces=only, is_dry=is_dry)
+    if not is_dry:
+        await confining.update_user(context.store_url, host)
+        context.remark(f"host {host} is confined")
+    rows = [GrantRow(source="host", grant=grant.as_options()) for grant in own]
+    rows += (GrantRow(source=grant.workloads[0], grant=grant.as_options()) for grant in placed)
+    return tabulated(rows, Columns(("source", "grant")))
 
 
 class HostKeyRow(TypedDict):

@@ -80,7 +80,13 @@ async def _weak_etcd(store: Reader) -> str:
 
 
 def _row(admission: Admission, alive: set[str], weak_etcd: str) -> AdmittedRow:
-    limited = f"not enforced by etcd {weak_etcd}" if weak_etcd else "limited"
+    limited = (
+        f"not enforced by etcd {weak_etcd}"
+        if weak_etcd
+        else "confined"
+        if admission.is_confined
+        else "limited"
+    )
     return {
         "name": admission.host,
         "role": "manager" if admission.is_manager else "host",

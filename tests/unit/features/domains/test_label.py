@@ -2,9 +2,9 @@
 
 import pytest
 
-from plait.frontends.engines.domain_groups import groups_for
 from plait.frontends.engines.labels import read_domains
 from plait.intent import Intent, IntentError
+from plait.intent.domain_groups import groups_for
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import LiveHost

@@ -9,7 +9,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.intent import Intent, InUse, NotFound, Taken
+from plait.intent.errors import InUse, NotFound, Taken
+from plait.intent.intent import Intent
 from plait.model import domains, spelling
 from plait.model.policy import Action, Direction, Protocol
 

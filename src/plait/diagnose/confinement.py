@@ -1,0 +1,41 @@
+"""The problems of a cluster with confined hosts that no agent reports."""
+
+from collections.abc import Sequence
+
+from plait.intent.cluster.host_states import HostState
+from plait.intent.errors import some
+from plait.model import fault_kinds
+from plait.model.entities import Port, Problem
+from plait.model.grants import CONFINES, foreign_traffic
+from plait.model.membership import Admission
+from plait.store import keys
+from plait.store.api import Reader
+from plait.store.reads import readable
+
+
+async def confinement_problems(
+    store: Reader, members: Sequence[Admission], hosts: Sequence[HostState]
+) -> list[Problem]:
+    """Read nothing unless a member is confined."""
+    if not (confined := {member.host: member for member in members if member.is_confined}):
+        return []
+    faults = [
+        (
+            live.name,
+            fault_kinds.CONFINEMENT_UNCHECKED(host=live.name, confined=some("confined host", [*confined])),
+        )
+        for live in (state.live for state in hosts)
+        if live is not None and live.version and CONFINES not in live.abilities
+    ]
+    for host, member in confined.items():
+        if member.is_read_only:
+            faults.append((host, fault_kinds.CONFINED_QUOTA(host=host)))
+        ports, routers = await store.snapshots([keys.bound.prefix(host), keys.gateway_host.prefix(host)])
+        duties = [
+            f"port {port.name!r} {why}"
+            for port in readable(Port, ports.items)
+            if (why := foreign_traffic(port))
+        ]
+        duties += (f"router {item.value.decode()!r} has its gateway there" for item in routers.items.values())
+        faults += ((host, fault_kinds.CONFINED_DUTY(host=host, duty=duty)) for duty in duties)
+    return [fault.of("confinement", host) for host, fault in faults]
