@@ -56,7 +56,7 @@ async def plan_adoption(
     )
     planner.adopt(selection)
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, planner.server, allows_egress=allows_egress)
+    return firewall.checked(planner.plan, planner.server, egress="allow" if allows_egress else "refuse")
 
 
 async def plan_join(
@@ -74,7 +74,7 @@ async def plan_join(
     planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
     planner.join(host, selection)
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, server, allows_egress=allows_egress)
+    return firewall.checked(planner.plan, server, egress="allow" if allows_egress else "refuse")
 
 
 async def plan_project(
@@ -92,7 +92,7 @@ async def plan_project(
     planner = Planner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, server)
+    return firewall.checked(planner.plan, server, egress="warn")
 
 
 async def plan_undo(socket: str, selection: Selection) -> Plan:

@@ -4,6 +4,7 @@ import os
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from ipaddress import ip_network
+from typing import Literal
 
 from plait.adoption.checks import bindings
 from plait.adoption.facts import Server
@@ -23,8 +24,11 @@ _DOCKERS_POOL = "172.16.0.0/12"
 _NO_EGRESS = f"-i {DEVICE} ! -o {DEVICE} -m conntrack --ctstate NEW -j DROP"
 
 
-def checked(plan: Plan, server: Server, *, allows_egress: bool = False) -> Plan:
-    """Add an obstacle for each rule that would close less, and a warning for each that would close more."""
+def checked(plan: Plan, server: Server, *, egress: Literal["refuse", "warn", "allow"] = "refuse") -> Plan:
+    """Add an obstacle for each rule that would close less, and a warning for each that would close more.
+
+    `egress` is for a network that gains egress. A move only warns, because scripts rely on its success.
+    """
     replaced = {step.name: step.adoption.wanted for step in plan.steps if step.name in server.networks}
     tables = listing.read() if plan.steps else []
     for table in (table for table in tables if table.error and replaced):
@@ -36,13 +40,18 @@ def checked(plan: Plan, server: Server, *, allows_egress: bool = False) -> Plan:
         plan.note(_of_subnets(tables, server, wanted, staying))
         if server.networks[name].definition.driver != wanted.driver and not wanted.is_internal:
             plan.note(_of_ports(tables, server, wanted))
-    for step in () if allows_egress else plan.steps:
-        plan.note(_of_egress(tables, server.networks.get(step.name), step.adoption.wanted))
+    for step in () if egress == "allow" else plan.steps:
+        present = server.networks.get(step.name)
+        plan.note(_of_egress(tables, present, step.adoption.wanted, refuses=egress == "refuse"))
     return plan
 
 
 def _of_egress(
-    tables: Sequence[listing.Table], present: PresentNetwork | None, wanted: NetworkDefinition
+    tables: Sequence[listing.Table],
+    present: PresentNetwork | None,
+    wanted: NetworkDefinition,
+    *,
+    refuses: bool,
 ) -> Iterator[Finding]:
     """Docker may have no rules for an IP version, by its options `iptables` and `ip6tables`."""
     is_new = wanted.driver == DRIVER and (present is None or present.definition.driver != DRIVER)
@@ -64,7 +73,7 @@ def _of_egress(
         problem = f"network {wanted.name!r} would gain egress by IPv{version}, for which Docker has no NAT"
         rule = f"-I FORWARD -s {seen} {_NO_EGRESS}"
         remedy = f"keep it closed by '{'ip6tables' if version == 6 else 'iptables'} {rule}'"
-        if before:
+        if before and refuses:
             yield Invalid(
                 problem, f"{remedy}, or accept it by 'plait docker adopt --allow-egress {wanted.name}'"
             )

@@ -7,7 +7,7 @@ from plait.adoption import Plan, Step, firewall
 from plait.adoption.facts import Server
 from plait.frontends.docker.adoption.engine import PresentNetwork
 from plait.frontends.docker.adoption.records import Adoption
-from plait.model.docker import NetworkDefinition
+from plait.model.docker import AddressPool, NetworkDefinition
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
 from plait.net.firewall.moves import Subnet, closes_only_proxy, differences
@@ -95,3 +95,16 @@ def test_a_move_warns_of_rules_that_it_cannot_read(tmp_path, monkeypatch) -> Non
         Plan([Step("adopt", Adoption(bridge=bridge, wanted=bridge))]), server
     ).warnings
     assert any(warning.startswith("the rules of nft can't be read") for warning in warnings)
+
+
+@pytest.mark.parametrize(("egress", "counts"), [("refuse", (1, 0)), ("warn", (0, 1)), ("allow", (0, 0))])
+def test_new_egress_is_an_obstacle_or_a_warning(tmp_path, monkeypatch, egress, counts) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    bridge, wanted = (
+        NetworkDefinition(name="web", driver=driver, pools=(AddressPool("fd00:61::/64"),))
+        for driver in ("bridge", "plait")
+    )
+    server = Server(host="h1", networks={"web": PresentNetwork(id="0a", definition=bridge)})
+    plan = Plan([Step("adopt", Adoption(bridge=bridge, wanted=wanted))])
+    firewall.checked(plan, server, egress=egress)
+    assert (len(plan.obstacles), len(plan.warnings)) == counts
