@@ -245,7 +245,8 @@ def main() -> None:
             labs[who], engines[who] = stack.enter_context(earlier_host(options.earlier))
         for engine in engines.values():
             engine.docker("run", "--detach", "--network=web", "--name=client", IMAGE, "sleep", "36000")
-        sides = Comparison(labs, engines, options.turns, "brief" if options.brief else "")
+        chosen = "" if options.parts == list(parts) else "-".join(options.parts)
+        sides = Comparison(labs, engines, options.turns, "brief" if options.brief else chosen)
         for part in [brief] if options.brief else [parts[name] for name in options.parts]:
             part(sides)
             sides.report()

@@ -11,7 +11,6 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -30,7 +29,7 @@ class Record:
         self.name = f"{name}-{part}" if part else name
         self.figures: list[Figure] = []
         self._facts: dict[str, Any] = {
-            "date": time.strftime("%Y-%m-%d %H:%M"),
+            "commit": _commit(),
             "command": " ".join(["bench/run", name, *sys.argv[1:]]),
             "machine": machine(),
             "load": os.getloadavg()[0],
@@ -73,7 +72,7 @@ def publish(names: Sequence[str]) -> None:
 def _section(path: Path) -> str:
     kept = json.loads(path.read_text())
     rows = [figure_of(each).row() for each in kept["figures"]]
-    about = f"`{kept['command']}`, {kept['date']}, load before {kept['load']:.2f}; {kept['machine']}"
+    about = f"`{kept['command']}`, at commit {kept.get('commit', 'unknown')}; {kept['machine']}"
     return "\n".join([f"## {path.stem}", "", about, "", HEAD, *rows, ""])
 
 
@@ -93,6 +92,16 @@ def machine() -> str:
             first = subprocess.run([tool, "--version"], capture_output=True, text=True, check=False).stdout
             versions.append(f"{name} {first.splitlines()[0].split()[-1]}")
     return f"{model}, {os.cpu_count()} cores, {memory:.0f} GiB, {', '.join(versions)}"
+
+
+def _commit() -> str:
+    """Return the commit that is measured, and say if the product differs from it."""
+
+    def git(*arguments: str) -> str:
+        return subprocess.run(["git", *arguments], cwd=PAGE.parent, capture_output=True, text=True).stdout
+
+    changes = " with changes" if git("status", "--porcelain", "--", "../src") else ""
+    return (git("rev-parse", "HEAD")[:8] or "unknown") + changes
 
 
 def _first(path: str, name: str) -> str:
