@@ -98,7 +98,7 @@ def kernel() -> Iterator[Part]:
 
 
 def machines() -> Iterator[Part]:
-    return map(_machines, ("manual", "moved", "containers", "shapes", "release", "virtual"))
+    return map(_machines, ("manual", "server", "moved", "containers", "shapes", "release", "virtual"))
 
 
 def folders() -> dict[str, list[str]]:
