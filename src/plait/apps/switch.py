@@ -89,8 +89,11 @@ def _misses() -> Iterator[Flow]:
 
 
 OF_ROUTERS_ONLY: tuple[Fields, ...] = (
-    *(ICMPV4 | {"icmpv4_type": REDIRECT}, ICMPV6 | {"icmpv6_type": ND_REDIRECT}),
-    *(ROUTER_ADVERTISEMENT, ADVERTISEMENT, FROM_DHCP_SERVER),
+    ICMPV4 | {"icmpv4_type": REDIRECT},
+    ICMPV6 | {"icmpv6_type": ND_REDIRECT},
+    ROUTER_ADVERTISEMENT,
+    ADVERTISEMENT,
+    FROM_DHCP_SERVER,
     {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546},
 )
 

@@ -203,7 +203,9 @@ async def _answer(question: Awaitable[T]) -> T | Exception:
 
 
 async def _address(config: Config) -> str:
-    return config.underlay_address or await asyncio.to_thread(underlay_address, None, config.store)
+    if config.underlay_address:
+        return config.underlay_address
+    return await asyncio.to_thread(underlay_address, None, config.store)
 
 
 async def _cluster(config: Config) -> Cluster:
