@@ -15,7 +15,7 @@ PYTEST := $(BIN)/python -m pytest -rfEsR
 export PYTHONDONTWRITEBYTECODE :=
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
-CODE := src tests bench kubernetes openstack packaging examples
+CODE := src tests bench kubernetes openstack stores packaging examples
 # Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
 # The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
@@ -126,7 +126,7 @@ release: ## Build dist/release: packages for amd64 and arm64, wheels, install.sh
 
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
 	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
-	$(AS_ROOT) find src tests bench kubernetes openstack -name __pycache__ -type d -exec rm -rf {} +
+	$(AS_ROOT) find src tests bench kubernetes openstack stores -name __pycache__ -type d -exec rm -rf {} +
 
 # Check the installer, the scripts of a release and the workflows. Debian has no actionlint, so install it first.
 workflows:
@@ -151,7 +151,7 @@ stores:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/stores $(PYTEST_ARGS)
 
-# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one).
+# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one; also rethinkdb or ramcloud).
 databases:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env $(IN_MEMORY) DATABASES="$(DATABASES)" scripts/databases $(PYTEST_ARGS)

@@ -46,7 +46,7 @@ async def test_a_client_that_wants_tls_refuses_a_server_without(database, opened
         await opened(open_store(database.url.replace("://", "+tls://"))).get(["a"])
 
 
-@pytest.mark.databases("redis", "valkey", "postgresql", "zookeeper", "nats", quick=True)
+@pytest.mark.databases("redis", "valkey", "postgresql", "zookeeper", "nats", "rethinkdb", quick=True)
 async def test_a_wrong_or_missing_password_is_refused_and_not_shown(deploy, opened):
     database = deploy(password=PASSWORD)
     for login in ("//plait:mistyped@", "//"):

@@ -75,7 +75,7 @@ async def test_a_failover_to_a_synchronous_replica_loses_no_commit(deploy, kind,
         await pass_contract(database.url)
 
 
-@pytest.mark.databases("ovsdb", "zookeeper", "nats", etcd=True)
+@pytest.mark.databases("ovsdb", "zookeeper", "nats", "rethinkdb", etcd=True)
 @pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("pause", "resume")])
 async def test_a_cluster_outlives_each_of_its_members(deploy, fault, repair):
     database = deploy(size=3)
@@ -113,7 +113,7 @@ async def test_a_commit_whose_answer_is_lost_is_not_sent_again(database, kind, o
     async with proxied(database) as proxy:
         store = opened(open_store(proxy.url))
         before = await put(store, "a")
-        proxy.cut_after = b"eHh4eHh4" if kind == "ovsdb" else b"xxxxxx"
+        proxy.cut_after = b"eHh4eHh4" if kind in ("ovsdb", "rethinkdb") else b"xxxxxx"
         with pytest.raises(StoreUnavailable):
             await put(store, "a", b"x" * 20)
         assert await put(store, "b") == before + 2

@@ -5,6 +5,7 @@ import json
 import subprocess
 import time
 from contextlib import asynccontextmanager
+from importlib import import_module
 
 import nats
 import pytest
@@ -19,7 +20,13 @@ from plait.store.zookeeper.driver import ZookeeperLog
 
 from .workload import until
 
-LOGS = {"ovsdb": OvsdbLog, "zookeeper": ZookeeperLog, "nats": lambda *place: NatsLog(*place, replicas=1)}
+LOGS = {
+    "ovsdb": OvsdbLog,
+    "zookeeper": ZookeeperLog,
+    "nats": lambda *place: NatsLog(*place, replicas=1),
+    "rethinkdb": lambda *place: import_module("plait_rethinkdb.driver").RethinkLog(*place),
+    "ramcloud": lambda *place: import_module("plait_ramcloud.driver").RamcloudLog(*place),
+}
 
 
 @asynccontextmanager

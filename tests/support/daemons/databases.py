@@ -96,7 +96,8 @@ class Deployment:
             recipe = partial(sentinel, name=f"{kind}-server", master=members[0].address)
             self.sentinels.append(Server(Member(directory / "sentinel", _HOST, ((sentinel_port,),)), recipe))
             options |= {"sentinel": "plait", "replicas": 1}
-        login = f"{USER}:{quote(password, safe='')}@" if password else ""
+        user = "admin" if kind == "rethinkdb" else USER
+        login = f"{user}:{quote(password, safe='')}@" if password else ""
         addresses = ",".join(str(server.member.address) for server in self.sentinels or self.servers)
         self.url = f"{kind}{TLS_SUFFIX if tls else ''}://{login}{addresses}?{urlencode(options)}".rstrip("?")
 

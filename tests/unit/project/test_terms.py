@@ -13,6 +13,7 @@ SOURCES = (
     "src/**/*.html",
     "openstack/src/**/*.py",
     "kubernetes/src/**/*.py",
+    "stores/*/src/**/*.py",
     "examples/*/*.*",
 )
 MANUAL = ("README.md", "CONTRIBUTING.md", "docs/**/*.md")

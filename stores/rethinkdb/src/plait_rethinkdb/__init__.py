@@ -1,0 +1,1 @@
+"""RethinkDB as Plait's store, on the `Log` interface."""

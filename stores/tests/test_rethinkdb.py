@@ -1,0 +1,109 @@
+"""RethinkDB's settings, rights, and rules of the list."""
+
+import asyncio
+from contextlib import aclosing
+
+import pytest
+from rethinkdb import r
+from tests.contract.databases.test_many_leases import log_of
+from tests.contract.databases.workload import until
+
+from plait.store.api import StoreError, StoreUnavailable
+from plait.store.contract.engine import put
+from plait.store.open import open_store
+
+TABLE = r.db("plait").table("log")
+
+
+@pytest.fixture
+def kind():
+    return "rethinkdb"
+
+
+def as_admin(database, *queries):
+    with r.connect(*database.servers[0].member.address) as connection:
+        return [query.run(connection) for query in queries][-1]
+
+
+@pytest.mark.parametrize(
+    ("rest", "reason"),
+    [
+        ("", "a server is host:port"),
+        ("127.0.0.1/a/b", "the database 'a/b'"),
+        ("127.0.0.1/rethinkdb", "choose one for Plait"),
+        ("127.0.0.1?replicas=0", "use 1 or more"),
+        ("127.0.0.1?durability=soft", "takes replicas"),
+    ],
+)
+def test_a_wrong_url_gets_its_remedy(rest, reason):
+    with pytest.raises(StoreError, match=reason):
+        open_store(f"rethinkdb://{rest}")
+
+
+async def test_a_user_needs_only_rights_on_its_database(database, opened):
+    user = r.db("rethinkdb").table("users").insert({"id": "plait", "password": "grün€"})
+    as_admin(database, user, r.db_create("own"))
+    store = opened(open_store(database.url.replace("//", "//plait:grün€@") + "/own"))
+    with pytest.raises(StoreError, match="grant the user read, write and config"):
+        await store.get(["a"])
+    as_admin(database, r.db("own").grant("plait", {"read": True, "write": True, "config": True}))
+    await until(lambda: put(store, "a"))
+    assert await store.problems() == ()
+
+
+async def test_a_table_with_soft_durability_loses_no_commit(database, store, engine):
+    as_admin(database, TABLE.config().update({"durability": "soft"}), TABLE.wait())
+    revision = await put(store, "a")
+    database.kill()
+    database.start()
+    assert (await engine.open().get(["a"])).items["a"].revision == revision
+
+
+async def test_settings_that_endanger_a_failover_are_reported(deploy, opened):
+    database = deploy(size=3)
+    store = opened(open_store(database.url))
+
+    async def reports(text):
+        return text in " ".join(await store.problems())
+
+    assert await store.problems() == ()
+    as_admin(database, TABLE.config().update({"write_acks": "single"}))
+    await until(lambda: reports("set its write_acks to majority"))
+    database.servers[2].kill()
+    await until(lambda: reports("lacks its replica on m2"))
+    as_admin(database, TABLE.config().update({"shards": [{"primary_replica": "m0", "replicas": ["m0"]}]}))
+    await until(lambda: reports("raise its voting replicas from 1 to 3"))
+
+
+async def test_shards_are_reported(database, store):
+    as_admin(database, TABLE.reconfigure(shards=2, replicas=1), TABLE.wait())
+    assert "reconfigure it to one" in " ".join(await store.problems())
+
+
+async def test_a_primary_without_its_majority_answers_no_read(deploy):
+    database = deploy(size=3)
+    as_admin(database, TABLE.wait())
+    primary = int(as_admin(database, TABLE.status()["shards"][0]["primary_replicas"][0])[1:])
+    others = [server for server in database.servers if server.member.index != primary]
+    database.url = f"rethinkdb://{database.servers[primary].member.address}"
+    async with log_of(database) as log:
+        for server in others:
+            server.pause()
+        with pytest.raises(StoreUnavailable):
+            await asyncio.wait_for(log.last(), 120)
+
+
+async def test_a_stalled_writers_entry_at_a_removed_position_is_never_read(database):
+    async with log_of(database) as log, aclosing(log.entries()) as lagging:
+        last = await log.last()
+        for _ in range(last):
+            await anext(lagging)
+        await log.append(b"removed")
+        await log.append(b"kept")
+        await log.trim(last + 1)
+        await log.trim(last)
+        as_admin(database, TABLE.insert({"id": last + 1, "entry": r.binary(b"late")}))
+        with pytest.raises(StoreUnavailable, match="removed before it was read"):
+            await anext(lagging)
+        async with aclosing(log.entries()) as new:
+            assert await anext(new) == (last + 2, b"kept")
