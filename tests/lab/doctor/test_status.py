@@ -225,6 +225,9 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
 def test_status_names_each_mistake(name: str) -> None:
     options, steps = LABS[name]
     with healthy(userspace=True, **options) as lab:
+        if options.get("encryption"):
+            # WireGuard repeats a lost first handshake after 5 s, and the report of that lasts a round longer.
+            wait_until(lambda: not is_named(lab, "tunnels carry no packets"), "the probes are answered")
         take(lab, *steps)
 
 
