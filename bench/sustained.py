@@ -48,6 +48,7 @@ RATIO = "work per instruction against the bridge"
 GOALS = {
     "failed requests": at_most(0),
     **{f"{RATIO}: HTTPS, {place}": at_least(0.9) for place in PLACES.values()},
+    f"{RATIO}: HTTPS with POST": at_least(0.9),
     **{f"{RATIO}: {what}": at_least(0.85) for what in (BARE, "short connections to a service")},
 }
 AS_POSTGRES = "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"
