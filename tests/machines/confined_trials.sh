@@ -7,6 +7,7 @@ all_trials() {
     the_shop_runs_on_the_manager
     a_confined_host_joins
     it_gets_its_services
+    the_shop_is_served
     it_grants_itself_nothing
     it_is_released_and_confined_again
     it_deploys_a_new_version
@@ -46,11 +47,15 @@ the_shop_runs_on_the_manager() {
 a_confined_host_joins() {
     refused h2 "plait cluster join $(on h1 <<<'plait cluster token --confined h3 -q')" "add --name h3"
     TOKEN=$(on h1 <<<'plait cluster token --confined h2 -q') walk $guide '^## Add a confined host'
-    nothing_is_refused
+    h2_is_confined
 }
 
 it_gets_its_services() {
-    walk $guide '^## Place|^## Verify it|^## Grant other'
+    walk $guide '^## Place'
+}
+
+the_shop_is_served() {
+    walk $guide '^## Verify it|^## Grant other'
     an_order_is_paid
     start_pebble h1
     OWN_VALUES=$with_pebble follow docs/how-to/https.md '^## Set up the proxy' h1
@@ -81,7 +86,7 @@ it_is_released_and_confined_again() {
     walk $guide '^## Release'
     on h2 <<<'plait group create mine; plait group delete mine'
     walk $guide '^## Confine an existing'
-    grep -- '--network shop_back --name extra' "$place/output"
+    grep -E '^host +shop_back +extra ' "$place/output"
     pings_end h2
     h2_is_confined
     on h2 <<<'docker rm -f extra'
@@ -90,7 +95,8 @@ it_is_released_and_confined_again() {
 
 it_deploys_a_new_version() {
     local page=docs/how-to/deploy.md
-    OWN_VALUES='/^plait rule/d; /^plait group/d' follow $page '^## 1'
+    OWN_VALUES='/^plait rule/d; /^plait group/d; /^docker restart/d' follow $page '^## 1'
+    on h2 <<<'docker restart shop-web-1'
     on h1 <<<'plait group create backend --container shop/api --container shop/worker --container shop/migrate
         plait rule add backend --port 8000/tcp
         plait group create db --container shop/db; plait rule add db --port 5432/tcp --group backend --wait'

@@ -12,6 +12,7 @@ from plait.intent.cluster.mesh_keys import HostKey, host_keys, request_keys
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
+from plait.model.grants import Grant
 from plait.model.host_uplink import is_private
 from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
@@ -211,10 +212,31 @@ async def _delete(context: Context, name: str) -> None:
 
 
 class GrantRow(TypedDict):
-    """A grant of a confined host, as options. `source`: "host", or a service that is placed there."""
+    """A grant of a confined host. `source`: its own ("host"), or a service's ("placement")."""
 
     source: str
-    grant: str
+    project: str
+    networks: list[str]
+    names: list[str]
+    groups: list[str]
+    services: list[str]
+    sites: list[str]
+    published: list[str]
+    domains: list[str]
+
+
+def _grant_row(source: str, grant: Grant) -> GrantRow:
+    return GrantRow(
+        source=source,
+        project=grant.project,
+        networks=[*grant.networks],
+        names=[*grant.workloads, *grant.names],
+        groups=[*grant.groups],
+        services=[*grant.services],
+        sites=[*grant.sites],
+        published=[*grant.published],
+        domains=[*grant.domains],
+    )
 
 
 @host.operation("confine", "plait host confine h3", "plait host confine h3 --network web --name 'api-*'")
@@ -238,15 +260,16 @@ async def confine(
     if undo:
         await confining.release(context.store, host)
         await confining.update_user(context.store_url, host)
-        return Result([], [f"host {host} is not confined"], "grant")
+        return Result([], [f"host {host} is not confined"], "source")
     grants = await read_grants(context.store, context.intent.project, **given)
     own, placed = await confining.confine(context.store, host, grants, replaces=only, is_dry=is_dry)
     if not is_dry:
         await confining.update_user(context.store_url, host)
         context.remark(f"host {host} is confined")
-    rows = [GrantRow(source="host", grant=grant.as_options()) for grant in own]
-    rows += (GrantRow(source=grant.workloads[0], grant=grant.as_options()) for grant in placed)
-    return tabulated(rows, Columns(("source", "grant")))
+    rows = [_grant_row("host", grant) for grant in own]
+    rows += (_grant_row("placement", grant) for grant in placed)
+    shown = ("source", "networks", "names", "groups", "services", "sites", "published")
+    return tabulated(rows, Columns(shown, wide=("domains", "project")))
 
 
 class HostKeyRow(TypedDict):
