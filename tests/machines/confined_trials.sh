@@ -99,6 +99,7 @@ it_deploys_a_new_version() {
     on h2 <<<'docker restart shop-web-1'
     on h1 <<<'plait group create backend --container shop/api --container shop/worker --container shop/migrate
         plait rule add backend --port 8000/tcp
+        plait group create open --container shop/cache --container shop/web; plait rule add open --port 1-65535/tcp
         plait group create db --container shop/db; plait rule add db --port 5432/tcp --group backend --wait'
     on h1 <<<'plait application place shop migrate h1 h2'
     on_each "$hosts" 'docker tag shop-api shop-base; printf "FROM shop-base\nCOPY . /app/\n" >shop/app/Dockerfile'

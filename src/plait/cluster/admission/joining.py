@@ -118,14 +118,19 @@ def trusted_by(files: Files) -> tuple[str, ...]:
     )
 
 
-async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
-    """Try the managers in turn, until one answers or refuses."""
+async def ask_manager(files: Files, address: str, question: Question, kind: type[A]) -> A:
+    """Send this member's request to one manager. Raises NotAdmitted, OSError."""
     trusted = files.authorities.read_text()
     member = None if isinstance(question, AskToRevive) else files.host
+    return await join_protocol.ask(address, JOIN_PORT, question, kind, trusted=trusted, member=member)
+
+
+async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
+    """Try the managers in turn, until one answers or refuses."""
     reasons = []
     for manager in manager_addresses(files):
         try:
-            return await join_protocol.ask(manager, JOIN_PORT, question, kind, trusted=trusted, member=member)
+            return await ask_manager(files, manager, question, kind)
         except join_protocol.NoAnswer as error:
             reasons.append(str(error))
     if reasons:

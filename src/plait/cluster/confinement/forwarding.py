@@ -70,15 +70,7 @@ class _Managers:
         from plait.cluster.admission import join_protocol, joining, reaching
 
         async def ask(address: str, question: join_protocol.AskToCommit) -> join_protocol.CommitOutcome:
-            trusted, member = self._files.authorities.read_text(), self._files.host
-            return await join_protocol.ask(
-                address,
-                joining.JOIN_PORT,
-                question,
-                join_protocol.CommitOutcome,
-                trusted=trusted,
-                member=member,
-            )
+            return await joining.ask_manager(self._files, address, question, join_protocol.CommitOutcome)
 
         async def has_store(address: str) -> bool:
             with suppress(join_protocol.NotAdmitted, OSError):
