@@ -58,6 +58,7 @@ _TYPES = {
         "TransportChoice"
     ),
     "model.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
+    "model.grants": "Grant",
     "model.numbers": "Space",
     "model.policy": "Action AddressGroup Direction Group Logged Protocol Rule",
     "model.pool": "AgentlessHost",
