@@ -124,6 +124,7 @@ async def shop(cluster, restarted):
     return shop
 
 
+@pytest.mark.slow
 async def test_each_forbidden_change_is_refused_and_succeeds_once_the_host_is_released(cluster, shop):
     own, api = shop.own, shop.api
     await shop.admin.ports.set(api.id, groups=("api", "watched"))
@@ -196,7 +197,6 @@ async def test_neither_etcd_nor_a_manager_writes_a_key_of_any_kind_for_it(cluste
     assert len(await writable(cluster.opened(await cluster.member("h3")), *every)) > len(every) / 2
 
 
-@pytest.mark.slow
 async def test_a_member_is_confined_to_what_it_runs_and_can_start_that_again(shop):
     assert [grant.as_options() for grant in shop.granted] == [
         "--network web --group api --name api-2 --service api --site api.example.com --publish 8080/tcp"
