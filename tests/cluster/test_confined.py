@@ -39,7 +39,7 @@ from plait.model.mesh import MeshHost
 from plait.model.policy import Direction
 from plait.model.services import BackendHealth
 from plait.store import keys
-from plait.store.api import Put, StoreUnavailable
+from plait.store.api import Delete, Put, StoreUnavailable
 from plait.store.kinds import all_kinds, records_of
 from plait.store.reads import read_object
 
@@ -275,3 +275,13 @@ async def test_the_status_names_a_host_over_its_quota_and_one_that_checks_nothin
     assert await writable(shop.own.store, keys.report("h2", "large"))
     with pytest.raises(StoreUnavailable, match="writes through a manager"):
         await shop.own.ports.delete(shop.api.id)
+
+
+@pytest.mark.slow
+async def test_it_joins_the_mesh_at_a_free_address_of_the_cluster_s_prefix(shop):
+    settings = replace(await admission.settings(shop.store), mesh_network="198.19.0.0/24")
+    await shop.store.commit([], [Put(keys.SETTINGS, encode(settings)), *map(Delete, records_of(shop.mesh))])
+    for address in ("198.19.0.1", "198.19.0.254", "192.0.2.1"):
+        with pytest.raises(NotGranted, match=address):
+            await shop.put(replace(shop.mesh, address=address))
+    await shop.put(shop.mesh)

@@ -17,8 +17,10 @@ from plait.diagnose.problems import reported_problems
 from plait.intent import Intent
 from plait.model.codec import encode
 from plait.model.entities import Port
+from plait.model.external import Publication
 from plait.model.membership import Admission, Recovery
 from plait.model.policy import Direction, Group, Protocol
+from plait.model.services import Backend
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, Delete, Put
@@ -162,3 +164,18 @@ async def test_a_lost_confinement_is_reported(old, tmp_path) -> None:
     await old.commit([], [Put(keys.admitted("h3"), encode(replace(H3, grants=())))])
     await keep(old, tmp_path / "h1")
     assert await keep(new, tmp_path / "h1") == ["the confinement of h3 was created"]
+
+
+def test_an_operator_s_uses_and_settings_of_a_container_count_while_both_stores_have_it() -> None:
+    port = Port(id="p", name="db", network="n", mac="02:00:00:00:00:01", workload="shop/db")
+    published = Publication(
+        id="x", name="x", network="e", protocol=Protocol.TCP, number=1, target_port=1, port="p"
+    )
+    backend = Backend(service="s", port="p", network="n", ips=(), slots=(0,))
+    plain = policy_of(records_of_all([port]))
+    for changed in ([port, published], [port, backend], [replace(port, security=False)]):
+        assert list(differences(plain, policy := policy_of(records_of_all(changed)))) == [
+            "the settings of port n/db"
+        ]
+        assert not list(differences({}, policy))
+    assert policy_of(records_of_all([port, replace(published, host="h1")])) == plain

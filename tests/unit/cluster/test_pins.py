@@ -117,3 +117,9 @@ async def test_a_host_counts_as_dead_while_its_tunnels_end_at_another_hosts_addr
         reader.decide(H1)
         screen.recheck()
         assert (await anext(events), refusals.text) == (up, "")
+
+
+async def test_a_pin_stays_while_its_record_is_unreadable(store) -> None:
+    before = await pins_after(store)
+    await store.commit([], [Put(keys.mesh_host("h2"), b'{"schema":99}')])
+    assert await pins_after(store) == before

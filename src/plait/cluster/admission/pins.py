@@ -44,6 +44,8 @@ async def pin(store: Store) -> None:
     pins = {host: member.mesh_pin for host, member in members.items()}
     holder = holders(sorted(records.values(), key=seniority), pins)
     for host, member in members.items():
+        if host not in records and keys.mesh_host(host) in mesh:
+            continue  # An unreadable record may be a newer version's.
         wanted = records[host].address_and_key if host in records else ()
         if (held := tuple(value for value in wanted if holder[value] == host)) != member.mesh_pin:
             unchanged = as_read(admitted, keys.admitted(host)), as_read(mesh, keys.mesh_host(host))

@@ -168,8 +168,9 @@ async def check_mesh(commit: Commit, before: MeshHost | None, after: MeshHost | 
         commit.require(after.address == before.address, "change its address in the mesh")
         return
     settings = await commit.before.find(ClusterSettings, keys.SETTINGS)
-    prefix = (settings and settings.mesh_network) or "0.0.0.0/0"
+    prefix = ip_network((settings and settings.mesh_network) or "0.0.0.0/0")
     is_free = all(other.address != after.address for other in others)
     commit.require(
-        is_free and ip_address(after.address) in ip_network(prefix), f"take {after.address} in the mesh"
+        is_free and int(prefix[0]) < int(ip_address(after.address)) < int(prefix[-2]),
+        f"take {after.address} in the mesh",
     )

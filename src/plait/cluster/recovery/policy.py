@@ -41,6 +41,12 @@ def policy_of(records: Mapping[str, bytes]) -> Policy:
     by_id = {str(fields["id"]): fields for _, _, fields in objects if "id" in fields}
     names = {id: _name(fields) for id, fields in by_id.items()}
     policy = dict(_of_cluster(records))
+    uses: dict[str, list[str]] = {}
+    for _, kind, fields in objects:
+        target = str(fields.get("port") or fields.get("service"))
+        if _is_added_use(kind, fields, by_id.get(target, {})):
+            chosen = {name: fields[name] for name in fields.keys() - _NOT_CHOSEN - {"name", "ips", "inside"}}
+            uses.setdefault(target, []).append(digest(_with_names(chosen, names)))
     for key, kind, fields in objects:
         assert kind.type is not None
         if kind.type is Rule and fields.get("name") == fields.get("id"):
@@ -49,6 +55,8 @@ def policy_of(records: Mapping[str, bytes]) -> Policy:
         title = f"{kind.type.kind} {'/'.join(names.get(part, part) for part in path)}"
         if _is_of_engine(fields):
             settings = _with_names(_settings(kind, fields, by_id), names)
+            if added := uses.get(str(fields.get("id"))):
+                settings["uses"] = sorted(added)
             policy[SETTINGS + title] = digest(settings) if settings else ""
         elif not _is_derived(kind, fields, by_id):
             # A group's containers are chosen, and those of other objects come from labels.
@@ -134,6 +142,13 @@ def _is_derived(kind: RecordKind, fields: Fields, by_id: Mapping[str, Fields]) -
     return by_id.get(str(fields.get("group")), {}).get("name") == CLOSED
 
 
+def _is_added_use(kind: RecordKind, fields: Fields, target: Fields) -> bool:
+    """Whether an operator has made a container a backend, or has published it or its service on all hosts."""
+    if kind.type not in (Backend, Publication) or not ("workload" in target or "declared" in target):
+        return False
+    return not ("declared" in fields or "host" in fields or str(fields.get("name")).startswith("label-"))
+
+
 def _is_internal(group: Fields) -> bool:
     return group.get("name") == CLOSED or str(group.get("id")).startswith(PERSONAL)
 
@@ -151,6 +166,8 @@ def _settings(kind: RecordKind, fields: Fields, by_id: Mapping[str, Fields]) -> 
         if not _is_internal(group) and fields.get("workload") not in group.get("containers", ())
     )
     settings = {"groups": groups, "is_disabled": fields.get("enabled") is False}
+    settings |= {"may_spoof": fields.get("security") is False}
+    settings |= {name: fields.get(name) for name in ("address_pairs", "qos")}
     return {name: value for name, value in settings.items() if value}
 
 
