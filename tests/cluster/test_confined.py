@@ -27,6 +27,7 @@ from plait.features.https.label import LABEL
 from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.frontends.engines import labels, serving
 from plait.intent import Intent, IntentError, PortSpec, audit, egress
+from plait.intent.commit import spares
 from plait.intent.errors import NotGranted
 from plait.intent.external.publishing import PortNumber
 from plait.model.applications import ApplicationService
@@ -285,3 +286,12 @@ async def test_it_joins_the_mesh_at_a_free_address_of_the_cluster_s_prefix(shop)
         with pytest.raises(NotGranted, match=address):
             await shop.put(replace(shop.mesh, address=address))
     await shop.put(shop.mesh)
+
+
+@pytest.mark.slow
+async def test_it_leaves_the_last_addresses_of_a_subnet_to_the_others(shop):
+    claims = [keys.address(shop.api.addresses[0].subnet, f"10.0.0.{last}") for last in range(10, 250)]
+    await spares.claim(shop.own.store, "h2", shop.web.id, claims[:200])
+    with pytest.raises(NotGranted, match=r"last addresses of 10\.0\.0\.0/24"):
+        await spares.claim(shop.own.store, "h2", shop.web.id, claims[200:])
+    await spares.claim(shop.store, "m1", shop.web.id, claims[200:])

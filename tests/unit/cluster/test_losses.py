@@ -179,3 +179,21 @@ def test_an_operator_s_uses_and_settings_of_a_container_count_while_both_stores_
         ]
         assert not list(differences({}, policy))
     assert policy_of(records_of_all([port, replace(published, host="h1")])) == plain
+
+
+@pytest.mark.parametrize(("name", "reported"), [("down", ["down"]), ("well", []), ("invented", [])])
+async def test_beside_a_confined_host_only_a_missing_host_may_report_a_split(name, reported) -> None:
+    async def fetch(addresses, greeting):
+        if greeting.host == name:
+            receiver.receive(greeting, now=0)
+        return {}
+
+    shared, store = {keys.GOSSIP_KEYS: encode(KeyRing(keys=(new_key(),)))}, MemoryStore()
+    members = replace(H3, host="down"), replace(H3, host="well"), replace(H3, host="h2", grants=())
+    shared |= {keys.admitted(member.host): encode(member) for member in members}
+    shared |= dict.fromkeys((keys.health("well"), keys.health("h2")), b"{}")
+    sender, receiver = rivals.RivalSearch(MemoryStore(), name, fetch), rivals.RivalSearch(store, "h3", fetch)
+    sender.records, receiver.records = of_term(1) | shared, of_term(2) | shared
+    for search in (sender, receiver):
+        await search.search(now=0)
+    assert [problem.name for problem in await reported_problems(store)] == reported

@@ -14,10 +14,10 @@ from plait.cluster.etcd.key_ranges import is_own
 from plait.intent.commit import spares
 from plait.intent.lookup.names import network_of_port, record_key
 from plait.intent.lookup.uses import Use
-from plait.model import checks
+from plait.model import addresses, checks
 from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Entity, FixedAddress, Host, Network, Port, ProjectObject
+from plait.model.entities import Entity, FixedAddress, Host, Network, Port, ProjectObject, Subnet
 from plait.model.external import HostSnatAddresses, Publication
 from plait.model.mesh import MeshHost
 from plait.model.policy import Group, Rule
@@ -41,6 +41,8 @@ MAX_RECORD_BYTES = 32_768
 MAX_PER_HOST = 2048
 """The most ports, spare addresses, published ports and Docker networks of one host, each."""
 _MAX_ADDRESSES_PER_PORT = 8
+_RESERVE = 8
+"""One in this many addresses of a subnet stays free for the containers of unconfined hosts."""
 
 _CHECKS: dict[type[Entity], Check] = {
     Port: own_objects.check_port,
@@ -91,6 +93,7 @@ async def check(commit: Commit) -> None:
         else:
             commit.require(await _is_harmless(commit, key, changes[key]), f"write {key!r}")
     await _check_limits(commit, has.keys() - had.keys())
+    await _check_reserve(commit, has.keys() - had.keys())
 
 
 async def _check_object(commit: Commit, kind: type[Entity], key: str) -> tuple[Records, Records]:
@@ -212,3 +215,13 @@ async def _check_limits(commit: Commit, new: set[str]) -> None:
         if any(key.startswith(prefix) for key in new):
             count = sum(rest.endswith(suffix) for rest in await commit.after.peek_below(prefix))
             commit.require(count <= MAX_PER_HOST, f"have more than {MAX_PER_HOST} {things}")
+
+
+async def _check_reserve(commit: Commit, new: set[str]) -> None:
+    claims = (key.removeprefix(keys.ADDRESSES) for key in new if key.startswith(keys.ADDRESSES))
+    for id in {claim.partition("/")[0] for claim in claims}:
+        for network in filter(id.startswith, commit.rights.grants):
+            if subnet := await commit.before.find(Subnet, keys.subnet(network, id)):
+                pool, taken = addresses.space(subnet), await commit.after.peek_below(keys.address.prefix(id))
+                free = pool.size - sum(addresses.number(address) in pool for address in taken)
+                commit.require(free >= pool.size // _RESERVE, f"take the last addresses of {subnet.prefix}")

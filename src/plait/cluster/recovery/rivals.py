@@ -5,6 +5,7 @@ lost. A healthy cluster sends nothing.
 Rule 2: one direction is enough, because the greeting names its sender's term. The two may have different CAs,
 so it is signed with gossip's keys, which a recovery keeps.
 Rule 3: a response is not authenticated. So it only causes a report, and none of its text is shown.
+Rule 4: a confined host knows those keys, too. Beside one, a greeting counts only in a missing host's name.
 """
 
 import asyncio
@@ -119,7 +120,7 @@ class RivalSearch:
         """Note a greeting for the next search, if it is recent and from this cluster."""
         is_recent = abs(now - greeting.sent_at) <= join_protocol.CLOCKS_AGREE_S
         is_signed = any(hmac.compare_digest(valid, greeting.signature) for valid in self._sign(greeting))
-        if is_recent and is_signed and len(self._greeted_by) < _AT_ONCE:
+        if is_recent and is_signed and len(self._greeted_by) < _AT_ONCE and self._may_greet(greeting, now):
             with suppress(msgspec.DecodeError):
                 self._greeted_by[greeting.host] = msgspec.json.decode(greeting.term, type=Term)
 
@@ -153,6 +154,10 @@ class RivalSearch:
         if not self._has_agent(rival):
             self._awaited.add(rival)
         await self._store.commit([], [Put(keys.split(rival), report, await self._store.grant(REPORT_TTL_S))])
+
+    def _may_greet(self, greeting: Greeting, now: float) -> bool:
+        has_confined = any(member.grants is not None for member in _members(self.records, lambda host: True))
+        return not has_confined or greeting.host in missing_hosts(self.records, self._host, now).values()
 
     def _has_agent(self, host: str) -> bool:
         return keys.health(host) in self.records
