@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import aclosing
+from unittest.mock import patch
 
 import pytest
 from rethinkdb import r
@@ -51,12 +52,12 @@ async def test_a_user_needs_only_rights_on_its_database(database, opened):
     assert await store.problems() == ()
 
 
-async def test_a_table_with_soft_durability_loses_no_commit(database, store, engine):
-    as_admin(database, TABLE.config().update({"durability": "soft"}), TABLE.wait())
-    revision = await put(store, "a")
-    database.kill()
-    database.start()
-    assert (await engine.open().get(["a"])).items["a"].revision == revision
+async def test_a_commit_demands_hard_durability(store):
+    """Only a power cut would show the effect."""
+    with patch("plait_rethinkdb.client.Query", wraps=r.net.Query) as query:
+        await put(store, "a")
+    writes = [call.args[3] for call in query.call_args_list if ".insert(" in str(call.args[2])]
+    assert {options.get("durability") for options in writes} == {"hard"}
 
 
 async def test_settings_that_endanger_a_failover_are_reported(deploy, opened):

@@ -62,7 +62,7 @@ class RamcloudLog:
             self._streams = await asyncio.open_connection(sock=ours)
             command = sys.executable, "-P", "-m", worker.__name__
             self._process = await asyncio.create_subprocess_exec(
-                *command, stdin=theirs, stdout=DEVNULL, stderr=DEVNULL, process_group=0
+                *command, stdin=theirs.fileno(), stdout=DEVNULL, stderr=DEVNULL, process_group=0
             )
         cluster, (host, port) = self._url.options.get("zookeeper", ""), self._address
         locator = f"zk:{host}:{port}" if cluster else f"tcp:host={host},port={port}"

@@ -13,6 +13,7 @@ import select
 import socket
 import struct
 import threading
+from typing import Any
 
 from plait_ramcloud.library import Failed, Table
 from plait_ramcloud.table_list import TableList
@@ -20,7 +21,7 @@ from plait_ramcloud.table_list import TableList
 LENGTH = struct.Struct("=I")
 
 
-def frame(message: tuple[object, ...]) -> bytes:
+def frame(message: tuple[Any, ...]) -> bytes:
     data = marshal.dumps(message)
     return LENGTH.pack(len(data)) + data
 
