@@ -87,7 +87,9 @@ async def test_a_pulse_shows_that_an_agent_runs(store, monkeypatch):
 @pytest.mark.databases(*LOGS)
 async def test_only_the_keys_of_dead_holders_go(engine, store):
     hosts = {f"host/{number}": engine.open() for number in range(2 * FEW_LEASES)}
-    leases = {key: await host.grant(10) for key, host in hosts.items()}
+    for host in hosts.values():  # Connect first, or the first lease runs while the other hosts log in.
+        await host.get(["a"])
+    leases = dict(zip(hosts, await asyncio.gather(*(host.grant(10) for host in hosts.values())), strict=True))
     await store.commit([], [Put(key, b"", lease) for key, lease in leases.items()])
 
     async def living_after_renewals():
