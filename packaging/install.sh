@@ -73,7 +73,7 @@ add_option() { # $1: an option that takes a value, $2: the value. 'plait cluster
     --encryption) form='wireguard|off' like="'wireguard' or 'off'" needs_init=$1 ;;
     --mesh-network) form="$ipv4_form(/[0-9.]+)?" like='198.19.0.0/18' needs_init=$1 ;;
     --path-mtu) form='12[89][0-9]|1[3-9][0-9]{2}|[2-9][0-9]{3}|[1-6][0-9]{4}' like='1500' needs_init=$1 ;;
-    --store | --project | --output | -[op] | -q[op]) form='.*' ;;
+    --trust | --store | --project | --output | -[op] | -q[op]) form='.*' ;;
     *) refuse "there is no option '$1': see 'install.sh --help'" ;;
     esac
     [ $# -gt 1 ] || refuse "$1 needs a value: see 'install.sh --help'"
