@@ -17,7 +17,7 @@ from plait.store import keys
 
 BURST_COMMITS = 25
 WAKE_UPS_PER_S = 56
-"""Of all threads: a tenth above the usual count. The goal of `bench/run idle` is lower."""
+"""The bound for all threads is a tenth above the usual count. The goal of `bench/run idle` is lower."""
 
 
 def twenty_services(engine: Engine, *, on_plait: bool) -> Path:
