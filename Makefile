@@ -151,7 +151,7 @@ stores:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/stores $(PYTEST_ARGS)
 
-# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one; also rethinkdb or ramcloud).
+# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one; also rethinkdb).
 databases:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env $(IN_MEMORY) DATABASES="$(DATABASES)" scripts/databases $(PYTEST_ARGS)

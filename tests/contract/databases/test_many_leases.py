@@ -25,7 +25,6 @@ LOGS = {
     "zookeeper": ZookeeperLog,
     "nats": lambda *place: NatsLog(*place, replicas=1),
     "rethinkdb": lambda *place: import_module("plait_rethinkdb.driver").RethinkLog(*place),
-    "ramcloud": lambda *place: import_module("plait_ramcloud.driver").RamcloudLog(*place),
 }
 
 

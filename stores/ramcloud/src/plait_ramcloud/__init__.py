@@ -1,1 +1,0 @@
-"""RAMCloud as Plait's store, on the `Log` interface."""
