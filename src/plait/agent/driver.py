@@ -269,6 +269,7 @@ class Driver:
             self.reach,
             self._takes_offloads,
             host_uplink=self.parts.find(HostUplink),
+            parts=self.parts,
         )
 
     async def run(self) -> None:

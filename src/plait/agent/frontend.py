@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
+from plait.agent.part import ContainerPart, Parts
 from plait.agent.replica.own_ports import OwnPorts
 from plait.agent.replica.records import NeedsStore
 from plait.agent.replica.scope import is_attached
@@ -55,6 +56,7 @@ class Site:
     links: HostLinks = field(default_factory=HostLinks)
     ask_docker: Ask | None = None
     host_uplink: "HostUplink | None" = None
+    parts: Parts = field(default_factory=Parts)
     _intents: dict[str, Intent] = field(default_factory=dict)
 
     @property
@@ -104,6 +106,11 @@ class Site:
             self.own.remove(port)
         else:
             await self._in_store(port.project).ports.delete_all([*subports, port])
+
+    async def before_start(self, path: str, *, has_gateway: bool) -> None:
+        """Let all parts prepare a container's network namespace: see `ContainerPart`."""
+        for part in self.parts.of(ContainerPart):
+            await part.before_start(path, has_gateway=has_gateway)
 
     async def store_backends(self, ports: Collection[str], write: Callable[[Store], Awaitable[R]]) -> R:
         """Let `write` give the store the services of these ports (ids), after the ports themselves.

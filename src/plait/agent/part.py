@@ -147,6 +147,16 @@ class DevicePart(Part):
         """Note the devices by which the switch has these ports (ids) now; None: it has the port no more."""
 
 
+class ContainerPart(Part):
+    """A part that works inside the network namespaces of containers."""
+
+    async def before_start(self, path: str, *, has_gateway: bool) -> None:
+        """Prepare a namespace that has got a port, while its engine waits. `path` may not exist yet.
+
+        `has_gateway`: the engine gets a gateway for that port, and so forwards the container's DNS queries.
+        """
+
+
 class ConnectionPart(Part):
     """A part that follows the connection to the switch. The methods are in the order of its life."""
 

@@ -38,10 +38,11 @@ class JoinedNetwork(msgspec.Struct, frozen=True, omit_defaults=True):
 class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="container"):
     """A container, the path of its network namespace, and its networks in the order of a search.
 
-    `upstream` None: that of dockerd.
+    `upstream` None: that of dockerd. With `has_net_admin` it can change the firewall of its namespace.
     """
 
     id: str
     namespace: str
     networks: tuple[JoinedNetwork, ...]
     upstream: Upstream | None = None
+    has_net_admin: bool = False

@@ -365,6 +365,13 @@ DNS_NOT_REDIRECTED = FaultKind(
     is_warning=True,
     subject="{container}",
 )
+DNS_GUARD_WEAK = FaultKind(
+    "container-dns-guard-weak",
+    "container {container!r} has restricted DNS, but could resolve any name through Docker {when}",
+    "start it with '--dns {resolver}' (Compose's dns), or run 'plait docker setup'",
+    is_warning=True,
+    subject="{container}",
+)
 NO_REMOTE_NAMES = FaultKind(
     "container-no-names",
     "container {container!r} finds no names of other hosts, {reason}",

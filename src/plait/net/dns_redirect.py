@@ -20,6 +20,7 @@ import os
 import re
 import socket
 import struct
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from functools import lru_cache
@@ -123,15 +124,18 @@ class Guard:
         self.owner = _netlink()
         # The resolver may still hold the table of an earlier agent.
         self._owned = _GUARD[:-1] + f"-{os.urandom(4).hex()}\0".encode()
+        self._in_use = threading.Lock()
 
     def set(self, guard: GuardRules) -> None:
-        with suppress(BlockingIOError):
-            while self.owner.recv(1, socket.MSG_DONTWAIT):
-                pass  # A refused transaction leaves a message for each of its requests.
+        """Replace the rules. Any thread may call this. A kernel without owners still gets the other copy."""
         rules = list(_guard_rules(guard))
-        for table, flags in ((self._owned, _OWNER), (_GUARD, 0)):
-            chain = _chain(table, b"queries\0", _END_OF_INPUT, rules)
-            _commit(self.owner, [*_removal(table), _request(_NEW_TABLE, {1: table, 2: flags}), *chain])
+        with self._in_use:
+            with suppress(BlockingIOError):
+                while self.owner.recv(1, socket.MSG_DONTWAIT):
+                    pass  # A refused transaction leaves a message for each of its requests.
+            for table, flags in ((_GUARD, 0), (self._owned, _OWNER)):
+                chain = _chain(table, b"queries\0", _END_OF_INPUT, rules)
+                _commit(self.owner, [*_removal(table), _request(_NEW_TABLE, {1: table, 2: flags}), *chain])
 
 
 def remove_guard() -> None:

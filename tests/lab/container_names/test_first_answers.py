@@ -208,6 +208,35 @@ def test_a_confined_container_gets_no_outside_name_even_without_the_resolver(
 
 
 @pytest.mark.slow
+def test_a_restricted_container_starts_behind_its_guard_while_no_resolver_can_start(
+    engines: Engines, internet: Internet
+) -> None:
+    h1, _ = shared(engines, "early")
+    near = start(h1, "early", "near")
+    restricted = "--label=plait.domains=*.example.com"
+    (blocked := h1.host.directory / "agent.resolver.sock").unlink()
+    blocked.mkdir()
+    try:
+        resolver_of(h1.host).signal(signal.SIGKILL)
+        wait_until(lambda: "no resolver" in problems(h1.host), "the next one fails")
+        lookups = "nslookup -type=A -timeout=1 -retry=1 v4-5.leak.example. || nslookup -type=A near."
+        output = h1.docker("run", "--rm", "--network=early", restricted, IMAGE, "sh", "-c", lookups)
+        assert near in output
+        assert not [name for name in internet.asked if "leak" in name]
+        # Any version of Docker has the sandbox of a running container when it calls the plugin.
+        h1.docker("network", "create", "side")
+        start(h1, "side", "admin", restricted, "--cap-add=net_admin")
+        stub = Stub(h1, "admin")
+        h1.docker("network", "connect", "early", "admin")
+        assert "plait-dns-guard" in stub.tables()
+        wait_until(lambda: "because it has NET_ADMIN" in problems(h1.host), "the status names it")
+    finally:
+        blocked.rmdir()
+    wait_until(lambda: "plait-dns" in stub.tables(), "the next resolver answers", timeout_s=60)
+    stub.waits_for("v4-6.example.com", "192.0.2.6")
+
+
+@pytest.mark.slow
 def test_every_query_is_answered_while_the_agent_restarts_and_the_resolver_reloads(
     lab: Lab, engines: Engines
 ) -> None:

@@ -1,6 +1,6 @@
 """Entries for a host's resolver: all names that its endpoints can reach, derived from the view."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import islice
 
 from plait.agent.engine import Engine
@@ -28,7 +28,7 @@ from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
 from plait.model.docker import is_of_docker, is_sandbox
 from plait.model.entities import Network, OtherNames, Port
-from plait.model.policy import Action, Group, Rule
+from plait.model.policy import CLOSED, Action, Group, Rule
 from plait.model.services import Backend, Service
 from plait.model.verdict import dns_restricted_by, resolvable
 from plait.model.view.autoconfiguration import named
@@ -54,10 +54,13 @@ _SOURCE_KINDS = {kind: source for source, kind in KIND_OF.items()}
 
 
 class EntryFeed:
-    """The feed of the resolver's entries. `on_stale` is called when entries must be derived again."""
+    """The feed of the entries of these `kinds`. `on_stale` is called when some must be derived again."""
 
-    def __init__(self, engine: Engine, on_stale: Callable[[], None]) -> None:
+    def __init__(
+        self, engine: Engine, on_stale: Callable[[], None], *, kinds: Collection[str] = _SOURCE_KINDS
+    ) -> None:
         self._engine = engine
+        self._kinds = kinds
         self._on_stale = on_stale
         self._entries: dict[EntryKey, Entry] = {}
         self.sandboxes: dict[str, Sandbox] = {}
@@ -68,9 +71,9 @@ class EntryFeed:
     def mark_all_stale(self) -> None:
         """Derive all entries again."""
         view = self._engine.view
-        self._stale.update(dict.fromkeys(EntryKey(CLIENT, ofport) for ofport in view.sets("ofport")))
-        self._stale.update(dict.fromkeys(EntryKey(CONTAINER, known.id) for known in view.all(ContainerDns)))
-        self._stale.update(dict.fromkeys(EntryKey(SANDBOX, path) for path in sandboxes_in(view)))
+        self._mark_stale(EntryKey(CLIENT, ofport) for ofport in view.sets("ofport"))
+        self._mark_stale(EntryKey(CONTAINER, known.id) for known in view.all(ContainerDns))
+        self._mark_stale(EntryKey(SANDBOX, path) for path in sandboxes_in(view))
         self._on_dirty(list(view.owners()))
 
     def everything(self) -> list[EntryChange]:
@@ -104,12 +107,13 @@ class EntryFeed:
         return different
 
     def _on_dirty(self, dirty: Collection[Key]) -> None:
-        for key in dirty:
-            if (own := key_of(key)) is not None:
-                self._stale[own] = None
-        self._stale.update(dict.fromkeys(self._readers.of(dirty)))
+        self._mark_stale(filter(None, map(key_of, dirty)))
+        self._mark_stale(self._readers.of(dirty))
         if self._stale:
             self._on_stale()
+
+    def _mark_stale(self, keys: Iterable[EntryKey]) -> None:
+        self._stale.update((key, None) for key in keys if key.kind in self._kinds)
 
 
 def entry_of(lens: Lens, key: EntryKey) -> Entry | None:
@@ -146,10 +150,12 @@ def _sandbox(lens: Lens, path: str) -> Sandbox | None:
     ports.sort(key=lambda port: (egress.get(port.network, Egress.INTERNAL), port.is_secondary, port.id))
     endpoints = filter(None, (lens.endpoint(port.id) for port in ports))
     ofport = next((endpoint.ofport for endpoint in endpoints if endpoint.ofport), 0)
-    if (client := _client(lens, str(ofport))) is not None:
+    groups = [lens.group(id) for port in ports for id in port.groups]
+    if not container.networks and any(group and group.name == CLOSED for group in groups):
+        is_restricted = True  # Its labels are not known yet.
+    elif (client := _client(lens, str(ofport))) is not None:
         is_restricted = client.restriction is not None
     else:
-        groups = [lens.group(id) for port in ports for id in port.groups]
         is_restricted = None in groups or _restriction(lens, list(filter(None, groups))) is not None
     foreign = [joined for joined in container.networks if not joined.network]
     searched = (joined.network for joined in container.networks if joined.network in networks)

@@ -26,7 +26,6 @@ from plait.features.dns.hooks import NameHooks
 from plait.features.dns.interception import Interception
 from plait.features.dns.launcher import NoResolver, ResolverLauncher, end_process
 from plait.features.dns.paths import handover_socket_of
-from plait.features.dns.resolver.entries import CONTAINER, SANDBOX
 from plait.features.dns.resolver.held_queries import Ask, LookupResult
 from plait.features.dns.resolver.outside_answers import NameEvent, OpenAddresses
 from plait.features.dns.resolver.protocol import (
@@ -92,7 +91,8 @@ class ResolverSupervisor(CachePart):
         self._hooks = hooks or NameHooks()
         self._hooks.on_watch = self._wake.set
         self._entries = EntryFeed(engine, self._wake.set)
-        self._interception = Interception(engine, handover_socket_of(socket), self._entries.sandboxes)
+        self._interception = Interception(engine, handover_socket_of(socket))
+        self.subparts = (self._interception,)
         self._writer: asyncio.StreamWriter | None = None
         """The connection to a resolver that has got all entries."""
         self._silent_checks = 0
@@ -229,8 +229,6 @@ class ResolverSupervisor(CachePart):
         while self._entries.is_stale:
             if changes := self._entries.changes():
                 writer.write(encode(Changes(tuple(changes))))
-                if any(change.kind in (SANDBOX, CONTAINER) for change in changes):
-                    self._interception.entries_changed()
                 await writer.drain()
             await asyncio.sleep(0)
 

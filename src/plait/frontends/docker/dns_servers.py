@@ -48,7 +48,8 @@ class DnsServers:
         if container is not None and container.joined and self._has_agent:
             networks = await self._searched_networks(container)
             upstream = self._upstream(container, (joined.network for joined in networks))
-            record = ContainerDns(id, container.network_settings.sandbox_key, networks, upstream)
+            namespace = container.network_settings.sandbox_key
+            record = ContainerDns(id, namespace, networks, upstream, container.has_net_admin)
         if record != self._site.engine.view.get(ContainerDns, id):
             self._site.engine.change([Change(ContainerDns, id, record)])
 

@@ -118,6 +118,8 @@ class _HostConfig(_EngineObject, frozen=True, kw_only=True):
     dns: list[str] | None = None
     dns_options: list[str] | None = None
     dns_search: list[str] | None = None
+    privileged: bool = False
+    cap_add: list[str] | None = None
 
 
 class Container(_EngineObject, frozen=True, kw_only=True):
@@ -161,6 +163,11 @@ class Container(_EngineObject, frozen=True, kw_only=True):
     def restarts(self) -> bool:
         """Whether Docker is to start it by itself."""
         return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
+
+    @property
+    def has_net_admin(self) -> bool:
+        added = {name.upper().removeprefix("CAP_") for name in self.host_config.cap_add or ()}
+        return self.host_config.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))
 
     @property
     def publishes(self) -> bool:

@@ -310,6 +310,7 @@ class DockerPlugin(Part):
             )
             is_gateway = has_egress or not await self.networks.any_has_egress(others)
         gateways = attached.config.gateways if is_gateway else ()
+        await self._site.before_start(request.sandbox_key, has_gateway=bool(gateways))
         routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
         interface = self.endpoints.interface(attached)
         if (mtu_bytes := attached.config.end.mtu_bytes) is not None:

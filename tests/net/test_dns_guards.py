@@ -1,0 +1,107 @@
+"""A confined container has its guard when its start goes on, with no resolver and no other task running."""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from plait.agent.engine import Engine
+from plait.features.dns.docker_daemon import DockerDaemon
+from plait.features.dns.guards import Guards
+from plait.features.dns.interception import Interception
+from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
+from plait.model.entities import Network, Port
+from plait.model.policy import CLOSED, Group
+from plait.model.view.records import Change
+from plait.net import host_dns, namespaces
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+GROUPS = (
+    Group(id="r", name="strict", restrict_dns=True),
+    Group(id="c", name=CLOSED),
+    Group(id="o", name="open"),
+)
+
+
+@pytest.fixture
+def sandbox(tmp_path: Path) -> Iterator[Path]:
+    """A namespace under the kind of name that Docker gives it."""
+    (path := tmp_path / "netns/0123456789ab").parent.mkdir()
+    path.touch()
+    subprocess.run(["unshare", f"--net={path}", "true"], check=True)
+    yield path
+    subprocess.run(["umount", "--lazy", path], check=True)
+
+
+def host_with(sandbox: Path, group: str, *, is_internal: bool = False) -> Engine:
+    engine, network = Engine("h1"), Network(id="n", name="web", vni=5, is_internal=is_internal)
+    place = {"host": "h1", "namespace": str(sandbox)}
+    port = Port(id="p", name="app", network="n", mac="02:00:00:00:00:01", groups=(group,), **place)
+    engine.change(Change(type(record), record.id, record) for record in (network, *GROUPS, port))
+    return engine
+
+
+def inspect(engine: Engine, sandbox: Path, **fields) -> None:
+    joined = JoinedNetwork("docker-id", "web", "n", ("app",))
+    engine.change([Change(ContainerDns, "id", ContainerDns("id", str(sandbox), (joined,), **fields))])
+
+
+def is_guarded(sandbox: Path) -> bool:
+    return "plait-dns-guard" in namespaces.output("nsenter", f"--net={sandbox}", "nft", "list tables").split()
+
+
+@pytest.mark.parametrize(
+    ("group", "is_internal", "has_gateway", "expected"),
+    [
+        ("r", False, True, True),
+        ("c", False, True, True),
+        ("o", True, True, True),
+        ("o", True, False, False),  # Docker forwards nothing for it, unless it has another network, too.
+        ("o", False, True, False),
+    ],
+)
+async def test_a_start_waits_for_the_guard(sandbox, group, is_internal, has_gateway, expected) -> None:
+    interception = Interception(engine := host_with(sandbox, group, is_internal=is_internal), Path("absent"))
+    (guards,) = interception.subparts
+    guards._entries.mark_all_stale()
+    await interception.before_start(str(sandbox), has_gateway=has_gateway)
+    assert is_guarded(sandbox) == expected
+    engine.change([Change(Port, "p", None)])
+    await guards.catch_up()
+    assert not is_guarded(sandbox)
+
+
+async def test_a_running_container_keeps_its_queries_until_the_resolver_has_listed_its_ports(sandbox) -> None:
+    inspect(engine := host_with(sandbox, "r"), sandbox)
+    (guards := Guards(engine, DockerDaemon(), {}))._entries.mark_all_stale()
+    await guards.catch_up()
+    assert not is_guarded(sandbox)
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_early", "server", "reason"),
+    [
+        ({"has_net_admin": True}, False, "192.0.2.53", "it has NET_ADMIN"),
+        ({"has_net_admin": True, "upstream": Upstream.PLAIT}, True, "127.0.0.53", None),
+        ({}, True, "127.0.0.53", "before version 28"),
+        ({}, True, "2001:db8::53", "before version 28"),
+        ({}, True, "192.0.2.53", None),
+        ({}, False, "127.0.0.53", None),
+    ],
+)
+async def test_the_status_names_a_container_that_could_pass_its_guard(
+    monkeypatch, sandbox, fields, is_early, server, reason
+) -> None:
+    monkeypatch.setattr(host_dns, "_read", lambda _: f"nameserver {server}\n")
+    (daemon := DockerDaemon()).upstream, daemon.find = Upstream.HOST, lambda: None
+    (link := sandbox.with_name("ba9876543210")).symlink_to("not-yet" if is_early else sandbox)
+    (guards := Guards(engine := host_with(link, "r"), daemon, {}))._entries.mark_all_stale()
+    guards.note_start(str(link), has_gateway=True)
+    link.unlink()
+    link.symlink_to(sandbox)
+    inspect(engine, link, **fields)
+    await guards.catch_up()
+    shown = str(engine.faults.reported)
+    assert reason in shown and "'app' has restricted DNS" in shown if reason else not engine.faults.reported
