@@ -1,13 +1,14 @@
 """Sustained load on a stock kernel with 1 GB, beside the same programs on a bridge like Docker's.
 
-    bench/run sustained [--seconds 300] [--rate 20] [--runs 3] [--suite bookworm]
+    bench/run sustained [--seconds 300] [--rate 60] [--runs 3] [--suite bookworm]
 
 Claim: no request fails at a rate that the bridge holds. For the same instructions, Plait's proxy serves at
 least 0.9 times the requests of a Caddy with its defaults, and a host 0.85 times the short connections.
 
 The lab of `tests/lab/load` runs in QEMU, whose clock counts instructions, so this machine may be busy. Two
 further hosts route their bridges over WireGuard. First each load is counted alone, with the agents stopped.
-Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets.
+Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets. The
+default rate nearly fills the bridge's tracker, which keeps each connection to a published port for 120 s.
 """
 
 import argparse
@@ -23,6 +24,7 @@ import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import NamedTuple
@@ -36,14 +38,20 @@ from frame.record import Record
 from instructions import FRAME, LIKE_DOCKER, THEIRS, agents_stopped
 from peers import plain_wireguard
 from plait.features.port_limits.tracker import KernelTracker
+from plait.intent import Intent
+from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import require
 from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.policy import Protocol
+from plait.model.services import ServicePort
 from plait.net.netlink_messages import ask
 
 BRIDGE, PLAIT = "bridge", "Plait"
 BARE = "bare connections within a host"
+DIRECT_PORT, BALANCED_PORT = 7000, 7001
 RATIO = "work per instruction against the bridge"
 GOALS = {
     "failed requests": at_most(0),
@@ -92,13 +100,13 @@ class Exchanges(NamedTuple):
     client: Endpoint
     server: Endpoint
     folder: Path
+    service: str = ""
 
     def busy_ns(self, requests: int) -> float:
         namespaces = (netns.RUN_NETNS / end.namespace for end in (self.client, self.server))
-        numbers = map(str, (7000, requests, 1, 64))
-        return int(
-            subprocess.check_output([self.folder / "exchanges", self.server.v4, *numbers, *namespaces])
-        )
+        target = (self.service, BALANCED_PORT) if self.service else (self.server.v4, DIRECT_PORT)
+        arguments = map(str, (*target, requests, 1, 64))
+        return int(subprocess.check_output([self.folder / "exchanges", *arguments, *namespaces]))
 
 
 Load = Wrk | Pgbench | Exchanges
@@ -129,6 +137,24 @@ def on_bridge(lab: Lab, stack: ExitStack) -> Side:
     return Side(client, servers, {name: end.v4 for name, end in servers.items()})
 
 
+def bare_loads(lab: Lab, folder: Path) -> Iterator[tuple[str, Exchanges]]:
+    """Yield the same connections with and without each function that tracks them, as a profile."""
+
+    async def balance(intent: Intent, server: str) -> str:
+        port = ServicePort(Protocol.TCP, BALANCED_PORT, BALANCED_PORT)
+        service = await intent.services.create(ServiceSpec(name=f"at-{server}", network="web", ports=(port,)))
+        await intent.backends.add(service.id, server)
+        return service.ips[0]
+
+    for names, groups in ((("one", "two"), ()), (("three", "four"), ("app",))):
+        client, server = (lab.endpoint(name, network="web", host="h1", groups=groups) for name in names)
+        service = lab.frontend.run(partial(balance, server=server.name))
+        wait_until(partial(client.reaches, service), "the service answers", timeout_s=60)
+        what = f"{BARE}, with groups" if groups else BARE
+        yield what, Exchanges(client, server, folder)
+        yield f"{what}, to a service", Exchanges(client, server, folder, service)
+
+
 @contextmanager
 def contenders(folder: Path) -> Iterator[tuple[Lab, dict[str, tuple[Side, Loads]]]]:
     with Lab.up("sustained", hosts=4, provider=True, encryption=True) as lab, ExitStack() as stack:
@@ -137,14 +163,13 @@ def contenders(folder: Path) -> Iterator[tuple[Lab, dict[str, tuple[Side, Loads]
         for host in lab.hosts.values():
             host.run("nft", LIKE_DOCKER)
         sides = {BRIDGE: on_bridge(lab, stack), PLAIT: scene.on_plait(lab, dns=False, lease_ttl_s=120)}
-        without_groups = {
-            BRIDGE: (sides[BRIDGE].client, sides[BRIDGE].servers["near"]),
-            PLAIT: tuple(lab.endpoint(name, network="web", host="h1") for name in ("one", "two")),
-        }
+        bare = {PLAIT: dict(bare_loads(lab, folder))}
+        bridged = Exchanges(sides[BRIDGE].client, sides[BRIDGE].servers["near"], folder)
+        bare[BRIDGE] = dict.fromkeys(bare[PLAIT], bridged)
         everyone: dict[str, tuple[Side, Loads]] = {}
         for who, side in sides.items():
             loads: dict[str, Load] = dict(scene.web_loads(lab, side))
-            loads[BARE] = Exchanges(*without_groups[who], folder)
+            loads |= bare[who]
             for name, place in PLACES.items():
                 server = (
                     *AS_POSTGRES,
@@ -242,7 +267,7 @@ def prepare(folder: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seconds", type=int, default=300, help="of sustained load; 0: only count")
-    parser.add_argument("--rate", type=float, default=20, help="requests a second, of each load")
+    parser.add_argument("--rate", type=float, default=60, help="requests a second, of each load")
     parser.add_argument("--runs", type=int, default=3, help="of each count; 0: only hold the load")
     parser.add_argument("--suite", default="bookworm", help="a release of Debian")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
