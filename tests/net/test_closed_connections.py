@@ -1,4 +1,4 @@
-"""The kernel's own tracker says which connections are closed."""
+"""The kernel's own tracker says which connections are closed, and which have a translated source."""
 
 import os
 import subprocess
@@ -27,3 +27,27 @@ print(*(counts[7] for counts in count_by_zone()))
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_closed_connections_are_counted_apart() -> None:
     assert subprocess.check_output(["unshare", "--net", sys.executable, "-c", COUNT]).split() == [b"6", b"3"]
+
+
+TRANSLATE = """
+import socket, subprocess
+from plait.net.conntrack import source_nat
+
+subprocess.run("ip link set lo up".split(), check=True)
+dnat = "chain d { type nat hook output priority -100; udp dport 81 dnat to 127.0.0.9:80; }"
+snat = "chain s { type nat hook postrouting priority 100; udp dport 80 snat to 127.0.0.5:20000; }"
+subprocess.run(["nft", "table ip t { %s; %s; }" % (dnat, snat)], check=True)
+for target in (("127.0.0.8", 80), ("127.0.0.1", 81), ("127.0.0.1", 82)):
+    socket.socket(type=socket.SOCK_DGRAM).sendto(b"", target)
+for path, port, has_dnat in sorted(source_nat()):
+    print(*path[:2], *map(socket.inet_ntoa, path[2:4]), path.destination_port, port, has_dnat)
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_only_connections_with_a_translated_source_are_listed() -> None:
+    output = subprocess.check_output(["unshare", "--net", sys.executable, "-c", TRANSLATE], text=True)
+    assert output.splitlines() == [
+        "0 17 127.0.0.5 127.0.0.8 80 20000 False",
+        "0 17 127.0.0.5 127.0.0.9 80 20000 True",
+    ]

@@ -89,6 +89,12 @@ _PACKETS_PER_S = {
 }
 """Enough for a host whose endpoints all start at once. The other reasons concern people and errors."""
 
+
+def rate_of(reason: Punt) -> int:
+    """Return the packets a second that the meter of a reason lets through."""
+    return _PACKETS_PER_S.get(reason, _USUAL_PACKETS_PER_S)
+
+
 _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
@@ -97,9 +103,7 @@ _WITH_OTHER_METERS = frozenset(
 )
 
 METER_OF: dict[Punt, Meter] = {
-    reason: packets_per_s(reason, _PACKETS_PER_S.get(reason, _USUAL_PACKETS_PER_S))
-    for reason in Punt
-    if reason not in _WITH_OTHER_METERS
+    reason: packets_per_s(reason, rate_of(reason)) for reason in Punt if reason not in _WITH_OTHER_METERS
 }
 """A meter for each reason, so that a flood of one kind does not crowd out the others."""
 
@@ -160,7 +164,7 @@ _OF_ASKERS = Pool(Punt.UNANSWERED, _ASKERS_PER_S, len(METERS_OF_ASKERS))
 
 POOL_OF: dict[int, Pool] = {
     **{
-        reason: Pool(reason, _PACKETS_PER_S.get(reason, _USUAL_PACKETS_PER_S))
+        reason: Pool(reason, rate_of(reason))
         for reason in (
             *(Punt.TOO_BIG, Punt.TTL_EXPIRED, Punt.NO_ROUTE, Punt.NO_HOST, Punt.NO_PORT),
             *(Punt.MEMBERSHIP, Punt.ROUTER_SOLICITATION, Punt.CLAIM, Punt.UPLINK),

@@ -7,7 +7,7 @@ Source: include/uapi/linux/netfilter/nfnetlink_conntrack.h.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import lru_cache
 from ipaddress import ip_address
@@ -21,6 +21,8 @@ _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2  # NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_*
 _ACKNOWLEDGE = 0x4
 _GENERIC_BYTES = 4  # nfgenmsg: family, version, resource
 _ORIGINAL, _REPLY, _PROTOINFO, _ID, _ZONE = 1, 2, 4, 12, 18  # CTA_*
+_STATUS, _STATUS_MASK = 3, 26
+_SNAT, _DNAT = 1 << 4, 1 << 5  # IPS_SRC_NAT, IPS_DST_NAT
 _CLOSED = {(1, 1, bytes([state])) for state in (7, 8)}  # CTA_PROTOINFO_TCP, its _STATE: TIME_WAIT, CLOSE
 _IP, _PROTOCOL = 1, 2  # CTA_TUPLE_*
 _SOURCE, _DESTINATION = {4: 1, 16: 3}, {4: 2, 16: 4}  # CTA_IP_*, by the address's length in bytes
@@ -52,6 +54,24 @@ class Connection(NamedTuple):
     reply_source: str
     reply_destination: str
     reply_destination_port: int = 0
+
+
+class NatPath(NamedTuple):
+    """The translated ends of connections that need different source ports. The addresses are packed."""
+
+    zone: int
+    protocol: int
+    source: bytes
+    destination: bytes
+    destination_port: int
+
+
+class SourceNat(NamedTuple):
+    """A connection whose source was translated to `port`. `has_dnat`: its destination was, too."""
+
+    path: NatPath
+    port: int
+    has_dnat: bool
 
 
 def find(connections: Iterable[FlushConnections]) -> dict[Name, set[FlushConnections]]:
@@ -106,7 +126,7 @@ def _connection(original: bytes, reply: bytes) -> Connection:
     there, back = ({(part, kind): value for part, kind, value in _fields(each)} for each in (original, reply))
 
     def address(fields: dict[tuple[int, int], bytes], kinds: dict[int, int]) -> str:
-        return str(ip_address(fields.get((_IP, kinds[4])) or fields[_IP, kinds[16]]))
+        return str(ip_address(_address(fields, kinds)))
 
     return Connection(
         protocol=there[_PROTOCOL, _NUMBER][0],
@@ -127,6 +147,28 @@ def count_by_zone() -> tuple[Counter[int], Counter[int]]:
         counts[zone := int.from_bytes(found.get(_ZONE, b""), "big")] += 1
         closed[zone] += _is_closed(found.get(_PROTOINFO, b""))
     return counts, closed
+
+
+def source_nat() -> Iterator[SourceNat]:
+    """Yield the connections with ports whose source was translated. Blocks and raises as `find`.
+
+    Linux 5.15 and later send no other connections.
+    """
+    wanted = b"".join(attribute(kind, _SNAT.to_bytes(4)) for kind in (_STATUS, _STATUS_MASK))
+    for _, body in ask(_NETLINK_NETFILTER, _GET, DUMP, bytes(_GENERIC_BYTES) + wanted):
+        found = {kind & _KIND: value for kind, value in attributes(body[_GENERIC_BYTES:])}
+        if not (status := int.from_bytes(found[_STATUS])) & _SNAT:
+            continue
+        reply = {(part, kind): value for part, kind, value in _fields(found[_REPLY])}
+        if (port := reply.get((_PROTOCOL, _DESTINATION_PORT))) is not None:
+            ends = _address(reply, _DESTINATION), _address(reply, _SOURCE)
+            zone, number = int.from_bytes(found.get(_ZONE, b"")), reply[_PROTOCOL, _NUMBER][0]
+            path = NatPath(zone, number, *ends, int.from_bytes(reply[_PROTOCOL, _SOURCE_PORT]))
+            yield SourceNat(path, int.from_bytes(port), bool(status & _DNAT))
+
+
+def _address(fields: dict[tuple[int, int], bytes], kinds: dict[int, int]) -> bytes:
+    return fields.get((_IP, kinds[4])) or fields[_IP, kinds[16]]
 
 
 @lru_cache(maxsize=256)

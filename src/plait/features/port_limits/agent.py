@@ -29,7 +29,8 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import conntrack_usage
-from plait.features.port_limits.fairness import Census
+from plait.features.port_limits.fairness import NEAR, Census
+from plait.features.port_limits.source_ports import SourcePorts
 from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
 from plait.features.port_limits.tracker import KernelTracker
 from plait.flows.zones import nat_zone
@@ -48,8 +49,6 @@ log = structlog.get_logger("plait.shares")
 TICK_S, LONGEST_TICK_S = 1.0, 10.0
 _FILLS_PER_S = 20_000
 """The tracker is read again before a port could come near its limit at this rate of first packets."""
-NEAR = 0.8
-"""The status names a port from this part of its limit on."""
 COUNTED_FROM = 0.1
 """The userspace tracker counts each zone's connections once this fraction of a limit is in use."""
 _PAUSE_FACTOR = 10
@@ -89,6 +88,8 @@ class ConnectionLimits(Part):
         self._project_share = config.project_connections_percent / 100
         self._smallest_share = min(self._port_share, self._project_share)
         self._kernel = KernelTracker()
+        self._source_ports = SourcePorts(engine)
+        self.subparts = (self._source_ports,)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -119,6 +120,7 @@ class ConnectionLimits(Part):
         total, limit = room
         if not is_userspace:
             limit = self._kernel.adjust(total, limit)
+            self._source_ports.note_total(total)
         # No port can come near its percentage of the free entries before the tracker is that full.
         plenty = self._smallest_share * limit * (COUNTED_FROM if is_userspace else NEAR) or math.inf
         if total < plenty or self._smallest_share >= 1:

@@ -19,6 +19,9 @@ FREE_MIN = 0.02
 FLOOD_MIN = 3
 """Fewer packets in a second are no flood, however full the meter is: endpoints that start send two."""
 
+NEAR = 0.8
+"""The status warns from this part of a limit on."""
+
 
 class TenantPort(NamedTuple):
     """A port and its project."""

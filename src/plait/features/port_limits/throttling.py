@@ -25,6 +25,7 @@ from plait.features.dns.resolver.resolver import RATE_PER_S
 from plait.features.port_limits.drops import THROTTLED, by_limit
 from plait.features.port_limits.fairness import TenantPort, divided, flooders
 from plait.features.port_limits.flows import no_new_connections
+from plait.features.port_limits.meters import MeterLoad
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
 from plait.model.faults import Fault
@@ -159,9 +160,12 @@ class FloodDetector(Part):
         self._totals = Counter[_Part]()
         self._until: dict[tuple[_Part, TenantPort], float] = {}
         self._has_throttled = asyncio.Event()
+        self._meters = MeterLoad(engine, clock)
+        self.subparts = (self._meters,)
 
     def count(self, reason: int, ofport: int) -> None:
         """Note a packet that the switch has handed over."""
+        self._meters.count(reason)
         pool = POOL_OF.get(reason)
         if pool is None:
             return
@@ -181,6 +185,7 @@ class FloodDetector(Part):
 
         A client that the resolver refuses floods, too: a busy machine never reads the full rate.
         """
+        self._meters.count_queries(queries_per_s)
         if refused := {ofport: rate for ofport, rate in queries_per_s.items() if rate > RATE_PER_S}:
             self._throttle((RESOLVER, 0), refused)
         if sum(queries_per_s.values()) >= NEARLY_FULL * RESOLVER.packets_per_s:

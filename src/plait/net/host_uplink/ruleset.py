@@ -41,9 +41,9 @@ _IP = {4: "ip", 6: "ip6"}
 _PROTOCOLS = {PROTO_TCP: Protocol.TCP, PROTO_UDP: Protocol.UDP}
 _IN, _OUT = f'iifname "{DEVICE}"', f'oifname "{DEVICE}"'
 _WITH_PORTS = "meta l4proto { tcp, udp }"
-_HAIRPIN_PORTS = f"{HAIRPIN_PORTS[0]}-{HAIRPIN_PORTS[-1]}"
-_OWN_PORTS = f"{HAIRPIN_PORTS.stop}-{FIRST_CHECK_PORT - 1}"
+OWN_PORTS = range(HAIRPIN_PORTS.stop, FIRST_CHECK_PORT)
 """The source ports of the host as a gateway. The switch takes replies to higher ones for health checks."""
+_HAIRPIN_PORTS, _OWN_PORTS = (f"{ports[0]}-{ports[-1]}" for ports in (HAIRPIN_PORTS, OWN_PORTS))
 
 
 class Target(NamedTuple):
