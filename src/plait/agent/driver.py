@@ -57,8 +57,7 @@ from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
 from plait.model.view.records import Key
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
-from plait.reach.api import Interest
-from plait.reach.evpn.vteps import FOREIGN_HOST
+from plait.reach.api import FOREIGN_HOST, Interest
 from plait.reach.opening import Plane
 from plait.store.api import Store
 from plait.store.open import open_store
@@ -254,9 +253,9 @@ class Driver:
     def _wire_self_checks(self) -> None:
         """Probes of paths, gateways and gossip. A controller has none, because it would pay for each host."""
         self.parts.add(GatewayProbes(self.engine, self.switch), PathProbes(self.engine, self.switch))
-        if (gossip := self.planes.inspect.get("gossip")) is not None:
+        if (gossip := self.planes.gossip) is not None:
             port = self.config.gossip_port
-            self.parts.add(UnheardHosts(self.engine, gossip, leased=self._hosts.leased, port=port))
+            self.parts.add(UnheardHosts(self.engine, gossip.heard, leased=self._hosts.leased, port=port))
 
     @cached_property
     def site(self) -> Site:

@@ -7,7 +7,6 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
-from plait.agent.engine import Engine
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.part import Part
 from plait.model import fault_kinds
@@ -15,14 +14,12 @@ from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
-from plait.model.routers import Router, RouterInterface
+from plait.model.routers import Router
 from plait.model.topology import span
-from plait.model.view.records import Change, Key, RemotePrefix
+from plait.model.view.records import RemotePrefix
 from plait.net import programs
-from plait.reach.api import ReachUnavailable
-from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
-from plait.reach.evpn.segments import Learned, Segments
-from plait.reach.evpn.table import is_foreign
+from plait.reach.api import ReachUnavailable, is_foreign
+from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.hosts import Living
 from plait.reach.opening import Plane, PlaneOptions, open_reach
@@ -32,8 +29,6 @@ if TYPE_CHECKING:
 
 _NO_GOSSIP = Message("this host does not gossip", "add gossip to its agent's option reach")
 _NO_BGP = Message("this host does not run BGP", "add evpn to its agent's option reach")
-
-_OF_INTEREST = frozenset({"network", "router", "interface"})
 
 
 class ReachPlanes(Part):
@@ -52,6 +47,11 @@ class ReachPlanes(Part):
         engine, config = driver.engine, driver.config
         self.is_leaving: Callable[[], bool] = lambda: False
         """Whether the host leaves its cluster, so that others must not keep it as they keep a stopped one."""
+        segments = Segments()
+        if Plane.EVPN in config.reach:
+            from plait.agent.evpn_segments import segments_of
+
+            segments = segments_of(engine)
         options = PlaneOptions(
             driver.store,
             config.host,
@@ -59,7 +59,7 @@ class ReachPlanes(Part):
             vtep=driver.vtep.address,
             on_state=on_state,
             gobgp=config.gobgp,
-            segments=segments_of(engine) if Plane.EVPN in config.reach else Segments(),
+            segments=segments,
             on_gone=on_gone,
             refusals=engine.faults.refusals,
             is_unstored=driver.own.is_unstored,
@@ -123,66 +123,6 @@ class ReachPlanes(Part):
         ]
         learned = [remote for remote in self._view.all(RemotePrefix) if span(remote.prefix).covers(wanted)]
         return {"endpoints": endpoints, "prefixes": to_builtins(learned)}
-
-
-def segments_of(engine: Engine) -> Segments:
-    """Return the networks and routers as BGP needs them, kept up to date with the view.
-
-    The prefixes that routers learn by EVPN go back into the view.
-    """
-
-    def learn(learned: Learned) -> None:
-        engine.change([Change(RemotePrefix, id, prefix) for id, prefix in learned.items()])
-
-    def on_dirty(dirty: set[Key]) -> None:
-        if any(key.kind in _OF_INTEREST for key in dirty):
-            view = engine.view
-            routers = {router.id: router for router in view.all(Router) if router.enabled}
-            routed: dict[str, list[RoutedSubnet]] = {}
-            for interface in view.all(RouterInterface):
-                router = routers.get(interface.router)
-                if router is not None and router.export_targets:
-                    routed.setdefault(interface.network, []).append(_routed_subnet(router, interface))
-            segments.set(
-                {network.id: _segment(network, routed.get(network.id, [])) for network in view.all(Network)},
-                {
-                    id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
-                    for id, router in routers.items()
-                    if router.import_targets
-                },
-            )
-
-    segments = Segments({remote.id: remote for remote in engine.view.all(RemotePrefix)}, learn)
-    engine.on_dirty(on_dirty)
-    on_dirty({Key("network", "")})
-    return segments
-
-
-def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
-    return Segment(
-        vni=network.vni,
-        transport=network.transport,
-        exports=frozenset(network.export_targets),
-        imports=frozenset(network.import_targets),
-        routed=tuple(sorted(routed, key=lambda subnet: (subnet.vni, subnet.prefix))),
-    )
-
-
-def _routed_subnet(router: Router, interface: RouterInterface) -> RoutedSubnet:
-    """Include the routes whose egress is this interface."""
-    subnet = span(interface.prefix)
-    return RoutedSubnet(
-        prefix=interface.prefix,
-        gateway=interface.address,
-        vni=router.vni,
-        exports=frozenset(router.export_targets),
-        behind=tuple(
-            (next_hop, route.destination)
-            for route in router.routes
-            for next_hop in route.next_hops
-            if subnet.covers(span(next_hop))
-        ),
-    )
 
 
 def host_is_shutting_down() -> bool:

@@ -18,6 +18,14 @@ from plait.model.entities import Endpoint
 Place = tuple[str, str]
 """(network, port)"""
 
+FOREIGN_HOST, FOREIGN_PORT = "vtep-", "mac-"
+"""The prefixes of the names of hosts and ports that only EVPN knows."""
+
+
+def is_foreign(endpoint: Endpoint) -> bool:
+    """Whether the endpoint is foreign: no host of this cluster has a record of it."""
+    return endpoint.port.startswith(FOREIGN_PORT)
+
 
 class Announced(msgspec.Struct, frozen=True, gc=False):
     """`endpoint` is now on `endpoint.host`; replaces earlier events of this port."""

@@ -25,9 +25,9 @@ from plait.reach.api import (
     ReachEvent,
     ReachUnavailable,
     Withdrawn,
+    is_foreign,
     unlike,
 )
-from plait.reach.evpn.table import is_foreign
 from plait.reach.merge import MergedEndpoints
 from plait.retry import Retry
 

@@ -19,7 +19,7 @@ from plait.model.entities import (
 from plait.model.topology import span
 from plait.model.view.kinds import view_kinds
 from plait.model.view.view import View
-from plait.reach.evpn.table import is_foreign
+from plait.reach.api import is_foreign
 from plait.store import keys
 from plait.store.kinds import Records, all_kinds, records_of, records_of_all
 

@@ -8,7 +8,7 @@ Rule 2: only rounds that this host's switch has confirmed count.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -29,8 +29,7 @@ from plait.model.view.records import Key, WithheldAddress
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
-from plait.reach.opening import Inspect
-from plait.tasks import next_tick
+from plait.tasks import next_tick, wait_at_most
 from plait.wire.openflow.actions import output
 from plait.wire.resolution import Sender, decode_answer, encode_question
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
@@ -66,6 +65,7 @@ class PathProbes(Part):
         self._engine = engine
         self._switch = switch
         self._probes = UnansweredProbes[_Echo](ROUNDS)
+        self._have_all_answered = asyncio.Event()
         self._turn = 0
         self._plan: tuple[list[str], list[str], dict[Transport, int]] | None = None
         engine.on_dirty(self._on_dirty, "host", "network", "room", "tunnels")
@@ -76,13 +76,14 @@ class PathProbes(Part):
     def _receive(self, punted: Punted) -> None:
         if (echo := echo_in(punted.frame)) is not None and echo.answer_by:
             self._probes.answered(_Echo(echo.host, echo.answer_by, echo.answer_bytes))
+            if not self._probes.suspects:
+                self._have_all_answered.set()
 
     async def run(self) -> None:
         """Run for ever."""
         await self._engine.gate.opened()
         while True:
-            await self._send_round()
-            await asyncio.sleep(ROUND_S)
+            await self._round()
             self._engine.faults.replace("paths", self._problems())
             if not self._probes.suspects or self._probes.suspects == self._probes.silent:
                 await next_tick(REST_S)
@@ -90,15 +91,18 @@ class PathProbes(Part):
     def _on_dirty(self, dirty: set[Key]) -> None:
         self._plan = None
 
-    async def _send_round(self) -> None:
+    async def _round(self) -> None:
+        """Send echoes and wait. A missing one counts only if this host's switch confirms the round."""
         switch, frames = self._switch.connection, dict(self._echo_frames())
-        if switch is not None:
+        if switch is not None and frames:
             self._probes.sent(frames)
+            self._have_all_answered.clear()
             with suppress(SwitchUnavailable, SwitchRefused):
                 for echo, actions in frames.items():
                     frame = encode_echo(echo.host, by=echo.transport, size_bytes=echo.size_bytes)
                     await switch.packet_out(frame, actions)
-                if frames:
+                await wait_at_most(self._have_all_answered, ROUND_S)
+                if self._probes.suspects:
                     await switch.barrier()
                 return
         self._probes.sent(())
@@ -144,7 +148,7 @@ class PathProbes(Part):
 
 
 class UnheardHosts(Part):
-    """Reports the live hosts that gossip can't reach. `inspect` returns gossip's members.
+    """Reports the live hosts that gossip can't reach. `heard` returns its living members, if it has any.
 
     `leased` returns the hosts that are alive according to the store: the view may lack one that gossip has
     declared dead.
@@ -153,11 +157,16 @@ class UnheardHosts(Part):
     only_observes = True
 
     def __init__(
-        self, engine: Engine, inspect: Inspect, *, leased: Callable[[], Iterable[LiveHost]], port: int
+        self,
+        engine: Engine,
+        heard: Callable[[], Set[str]],
+        *,
+        leased: Callable[[], Iterable[LiveHost]],
+        port: int,
     ) -> None:
         self._leased = leased
         self._engine = engine
-        self._inspect = inspect
+        self._heard = heard
         self._fault = fault_kinds.GOSSIP_BLOCKED(port=port)
         self._unheard = UnansweredProbes[str](GOSSIP_ROUNDS)
 
@@ -166,10 +175,8 @@ class UnheardHosts(Part):
         await self._engine.gate.opened()
         view, faults = self._engine.view, self._engine.faults
         while True:
-            members = (await self._inspect())["members"]
-            known = {host.name for host in self._leased() if host.public_key}
-            alive = {member["name"] for member in members if member["state"] != "dead"}
-            self._unheard.sent(known - alive - {view.host} if members else ())
+            known, heard = {host.name for host in self._leased() if host.public_key}, self._heard()
+            self._unheard.sent(known - heard - {view.host} if heard else ())
             silent = sorted(self._unheard.silent)
             faults.replace("gossip", (faults.problem(self._fault, peer=host) for host in silent))
             await next_tick(GOSSIP_ROUND_S)

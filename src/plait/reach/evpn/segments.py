@@ -1,9 +1,12 @@
 """The networks and routers that BGP has to know of; written by the agent, followed by the plane."""
 
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 from plait.model.view.records import RemotePrefix
-from plait.reach.evpn.routes import Learner, Segment
+
+if TYPE_CHECKING:
+    from plait.reach.evpn.routes import Learner, Segment
 
 Learned = Mapping[str, RemotePrefix | None]
 """By id; None: the prefix was withdrawn."""
@@ -29,7 +32,7 @@ class Segments:
     def on_change(self, listener: Callable[[], None]) -> None:
         self._listeners.append(listener)
 
-    def set(self, known: Mapping[str, Segment], routers: Mapping[str, Learner] | None = None) -> None:
+    def set(self, known: "Mapping[str, Segment]", routers: "Mapping[str, Learner] | None" = None) -> None:
         """Replace all networks and routers."""
         if (known, routers or {}) != (self.known, self.routers):
             self.known, self.routers = known, routers or {}

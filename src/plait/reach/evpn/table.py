@@ -14,6 +14,7 @@ import msgspec
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint
+from plait.reach.api import FOREIGN_PORT
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,
     Key,
@@ -27,7 +28,6 @@ from plait.reach.evpn.routes import (
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.refusals import Refusals
 
-_FOREIGN = "mac-"
 """The prefix of the port ids that are generated for foreign MACs."""
 
 Spot = tuple[str, str]
@@ -225,16 +225,11 @@ def route_name(key: Key) -> str:
     return " ".join(filter(None, ("route", rd, mac, address)))
 
 
-def is_foreign(endpoint: Endpoint) -> bool:
-    """Whether the endpoint is foreign: no host of this cluster has a record of it."""
-    return endpoint.port.startswith(_FOREIGN)
-
-
 def _without_record(network: str, segment: Segment, routes: Sequence[MacRoute]) -> Endpoint:
     mac = routes[0].mac
     return Endpoint(
         network=network,
-        port=f"{_FOREIGN}{segment.vni}-{mac.replace(':', '')}",
+        port=f"{FOREIGN_PORT}{segment.vni}-{mac.replace(':', '')}",
         mac=mac,
         host="",
         ips=tuple(sorted(route.ip for route in routes if route.ip)),

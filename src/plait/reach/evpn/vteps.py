@@ -8,11 +8,10 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from plait.model.entities import MAX_MTU_BYTES, LiveHost
+from plait.reach.api import FOREIGN_HOST
 from plait.reach.evpn.routes import MacRoute, Route
 from plait.reach.hosts import HostDown, HostEvent, HostsKnown, HostUp
 from plait.store.follow import Available, Unavailable
-
-FOREIGN_HOST = "vtep-"
 
 
 class Vteps:

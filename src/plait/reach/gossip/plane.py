@@ -167,6 +167,11 @@ class GossipReach:
             "refused": {**self.gossip.refused, "records": self._refusals.count},
         }
 
+    def heard(self) -> set[str]:
+        """Return the members that are not dead, including this host."""
+        node = self.gossip.node
+        return set() if node is None else node.know.cards.logs.keys() - node.know.cards.dead
+
     async def run(self) -> None:
         """Run for ever. An address that is not there yet is tried again."""
         try:
