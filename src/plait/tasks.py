@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from functools import lru_cache
 from socket import socket
 from time import monotonic
 from typing import Any, Generic, Protocol, TypeVar
@@ -41,10 +42,23 @@ async def wait_until(event: asyncio.Event, deadline: float | None) -> None:
     await wait_at_most(event, None if deadline is None else max(0.0, deadline - monotonic()))
 
 
+@lru_cache(maxsize=1)
+def first_tick(loop: asyncio.AbstractEventLoop) -> float:
+    """Return the time from which ticks count. Each process has its own, so that hosts don't probe in step."""
+    return loop.time()
+
+
+def until_tick_s(period_s: float) -> float:
+    """Return the time until the next tick of `period_s`, at which periodic tasks share their wake-ups."""
+    loop = asyncio.get_running_loop()
+    first = first_tick(loop)
+    age_s = loop.time() - first
+    return ((age_s + _EARLY_S) // period_s + 1) * period_s - age_s
+
+
 async def next_tick(period_s: float) -> None:
-    """Sleep until the next multiple of `period_s`, so that periodic tasks share their wake-ups."""
-    now = asyncio.get_running_loop().time()
-    await asyncio.sleep(((now + _EARLY_S) // period_s + 1) * period_s - now)
+    """Sleep for `until_tick_s`."""
+    await asyncio.sleep(until_tick_s(period_s))
 
 
 async def until_one_ends(*works: Coroutine[Any, Any, None]) -> None:

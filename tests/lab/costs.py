@@ -16,8 +16,8 @@ from plait.lab.outside import FAR_V4
 from plait.store import keys
 
 BURST_COMMITS = 25
-WAKE_UPS_PER_S = 56
-"""The bound for all threads is a tenth above the usual count. The goal of `bench/run idle` is lower."""
+WAKE_UPS_PER_S = 46
+"""The bound for all threads: the goal of `bench/run idle`, which is a tenth above the usual count."""
 
 
 def twenty_services(engine: Engine, *, on_plait: bool) -> Path:

@@ -5,17 +5,16 @@ Any of the three may be unavailable.
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.options.config import Config
 from plait.agent.state_cache_journal import CorruptView, replay
 from plait.agent.switch.underlay import underlay_address
-from plait.diagnose.status import Overview, settled_overview
 from plait.doctor.probes import ProbedPath
 from plait.doctor.switch_database import DatabaseReader
 from plait.intent.lookup import listing
@@ -36,9 +35,12 @@ from plait.store.open import open_store, refuse_missing
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 
+if TYPE_CHECKING:
+    from plait.diagnose.status import Overview
+
 Severity = Literal["error", "warning"]
 Fix = Callable[[], Awaitable[object]]
-Listings = dict[tuple[str, ...], list[dict[str, Any]]]
+Listings = dict[tuple[Hashable, ...], Any]
 T = TypeVar("T")
 
 PATIENCE_S = 10.0
@@ -81,7 +83,7 @@ _UNASKED = Skipped("it was not asked")
 class Cluster:
     """The hosts as `plait status` shows them, and all networks and subnets."""
 
-    overview: Overview
+    overview: "Overview"
     networks: tuple[Network, ...]
     subnets: tuple[Subnet, ...]
 
@@ -93,7 +95,7 @@ class Facts:
     `address`: the underlay address; with encryption the one outside of the mesh. `agent`: its status.
     `vswitchd`: its version. `living`: by the store, else by the state cache. `asked`: the hosts to probe, or
     none for all. `paths`: the results of the probes, once a check has asked for them. `may_send`:
-    whether checks may send packets. `listings`: the answers of `links`, by its arguments.
+    whether checks may send packets. `listings`: the answers of `links` and `until_change`.
     """
 
     config: Config
@@ -130,7 +132,14 @@ class Facts:
         """As `ip`, for a listing that changes only with this host's links."""
         if not self.listings.get(arguments):
             self.listings[arguments] = await ip(*arguments)
-        return self.listings[arguments]
+        return list(self.listings[arguments])
+
+    def until_change(self, read: Callable[..., T], *arguments: Hashable) -> T:
+        """Return the result of `read`, which changes only with this host's links and routes."""
+        if (key := (read, *arguments)) not in self.listings:
+            self.listings[key] = read(*arguments)
+        result: T = self.listings[key]
+        return result
 
     def need_cluster(self) -> Cluster:
         """Raises Skipped."""
@@ -209,6 +218,8 @@ async def _address(config: Config) -> str:
 
 
 async def _cluster(config: Config) -> Cluster:
+    from plait.diagnose.status import settled_overview  # The agent's self-checks read no store.
+
     async with opened_store(config) as store:
         networks, subnets = await listing.networks(store, None), await listing.subnets(store, None)
         return Cluster(await settled_overview(store), tuple(networks), tuple(subnets))

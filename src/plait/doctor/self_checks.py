@@ -3,7 +3,7 @@
 Rule 1: they read no store, send no packet, and fix nothing.
 Rule 2: a finding is reported when two examinations in a row have it, because one may meet a change half done.
 Rule 3: an examination costs more with each port, and so the pause after it grows, too.
-Rule 4: the host's links and the switch's database are read again only after a notice of their change.
+Rule 4: the host's links and routes and the switch's database are read again only after a notice of a change.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from plait.doctor.faults import CHECKS_FAILED, OPTIONS_REFUSED
 from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import LiveHost, Port, Problem
 from plait.model.faults import Fault
-from plait.net import links
+from plait.net import netlink
 from plait.tasks import closed_after
 
 CHECKS = (
@@ -56,7 +56,7 @@ class SelfChecks(Part):
     async def run(self) -> None:
         """Run for ever."""
         self._listings.clear()
-        with links.subscribe() as notices:
+        with netlink.subscribe() as notices:
             async with closed_after(self._database):
                 await self._repeat(notices)
 
@@ -86,10 +86,14 @@ class SelfChecks(Part):
 
 
 def _has_notices(notices: socket.socket) -> bool:
-    try:
-        return bool(links.changed_names(notices))
-    except OSError:  # There were too many.
-        return True
+    """Read all notices, and return whether there were any."""
+    has_any = False
+    while True:
+        try:
+            notices.recv(1)
+        except OSError as error:  # ENOBUFS: there were too many.
+            return has_any or not isinstance(error, BlockingIOError)
+        has_any = True
 
 
 def _identity(problem: Problem) -> tuple[str, str]:

@@ -8,6 +8,7 @@ An underlay ping would succeed without flows, and BFD costs two ports for each p
 import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -28,13 +29,14 @@ ROUND_S = 0.05
 """Between probes while an answer is missing: where half of them are lost, 30 in a row are once in 10^9."""
 REST_S = 0.45
 """The pause after a round in which all answered."""
+_CONFIRMED_AFTER_S = 0.8 * ROUND_S
 
 
 class Echoes(Part):
     """Rounds of echoes.
 
-    A round ends only when this host's switch has confirmed it, and rounds never catch up: a stall of this
-    agent or its switch costs another host one round.
+    A round that lacks an answer ends only when this host's switch has confirmed it, and rounds never catch
+    up: a stall of this agent or its switch costs another host one round.
     """
 
     def __init__(self, view: View, switch: SwitchLink) -> None:
@@ -64,7 +66,10 @@ class Echoes(Part):
         try:
             with suppress(SwitchUnavailable, SwitchRefused):
                 await self._send_echoes(switch, hosts)
-                await wait_at_most(is_complete, ends_at - clock())
+                await wait_at_most(is_complete, _CONFIRMED_AFTER_S)
+                if not is_complete.is_set():
+                    await switch.barrier()
+                    await wait_at_most(is_complete, ends_at - clock())
                 return names - silent
             return None
         finally:
@@ -91,9 +96,9 @@ class Echoes(Part):
             )
             if (tunnel := next(filter(None, tunnels), None)) is not None:
                 await switch.packet_out(encode_echo(host.name), way_to(host.vtep, tunnel))
-        await switch.barrier()
 
 
+@lru_cache(maxsize=16)  # The same few echoes return in each round.
 def echo_in(frame: bytes) -> TunnelProbe | None:
     """Return the probe in a frame if it is this host's own echo. Raises MalformedMessage."""
     probe = decode_probe(frame)

@@ -43,7 +43,7 @@ from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch.connection import Vswitch
-from plait.tasks import notices, wait_at_most
+from plait.tasks import notices, until_tick_s, wait_at_most
 
 log = structlog.get_logger("plait.uplink")
 
@@ -135,6 +135,8 @@ class HostUplink(DevicePart):
         self._foreign = nftables.ForeignChanges()
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
+        self._desired_at = -1
+        """`Engine.changes` when the desired state was last computed."""
         engine.on_dirty(self._on_dirty, endpoints=False)
 
     # -- calls from frontends
@@ -316,17 +318,19 @@ class HostUplink(DevicePart):
             self._is_judged = True
 
     async def _wait_for_change(self, applied: DesiredUplink, *, after_notices: bool) -> DesiredUplink | None:
-        """Return the desired state when it has changed, when a notice has come, or after `CHECK_S`."""
-        began = monotonic()
+        """Return the desired state when it has changed, when a notice has come, or within `CHECK_S`."""
+        began, check_s = monotonic(), until_tick_s(CHECK_S)
         pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
 
         def left_s() -> float:
             return (
-                began + (pause_s if self._suspects else CHECK_S if self._is_judged else QUIET_S) - monotonic()
+                began + (pause_s if self._suspects else check_s if self._is_judged else QUIET_S) - monotonic()
             )
 
         while True:
             await wait_at_most(self._wake, left_s())
+            if not self._wake.is_set() and self._engine.changes == self._desired_at:
+                return applied
             self._wake.clear()
             if (wanted := self._desired()) != applied or left_s() <= 0:
                 return wanted
@@ -347,6 +351,7 @@ class HostUplink(DevicePart):
             self._report(None)
 
     def _desired(self) -> DesiredUplink | None:
+        self._desired_at = self._engine.changes
         return desired(self._engine.view, link.versions())
 
     def _update_switch_port(self) -> None:

@@ -30,7 +30,7 @@ class SmallMtus(Part):
     def __init__(self, engine: Engine, *, checks_routes: bool) -> None:
         self._engine = engine
         self._checks_routes = checks_routes
-        self._wake = engine.wakes_on("room", "network", "plugged in")
+        self._wake = engine.wakes_on("room", "network", "plugged in", "port", "host")
 
     async def run(self) -> None:
         """Run for ever."""
@@ -46,7 +46,7 @@ class SmallMtus(Part):
             if (state := next(without_ipv6(view), of_routes or "ok")) != reported:
                 self._engine.faults.set_state(COMPONENT, reported := state)
             await asyncio.sleep(_QUIET_S)
-            await wait_at_most(self._wake, ROUTES_EVERY_S)
+            await wait_at_most(self._wake, ROUTES_EVERY_S if self._checks_routes else None)
 
 
 def without_ipv6(view: View) -> Iterator[str]:

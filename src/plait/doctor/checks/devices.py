@@ -34,7 +34,7 @@ async def endpoints(facts: Facts) -> Results:
     on_bridge = facts.need_database().on_bridge(config.bridge)
     plugged = {each.name for each in on_bridge if each.port_id and each.is_device and each.is_attached}
     yield counted(len(plugged), "device")
-    fast = veth.existing(f"{config.ovsdb} {config.bridge} {config.host}")
+    fast = facts.until_change(veth.existing, f"{config.ovsdb} {config.bridge} {config.host}")
     if is_userspace and (unsealed := sorted(each for each in plugged | fast if not is_sealed(each))):
         fault = faults.ENDPOINTS_REACH_HOST(devices=some("device", unsealed))
         yield Finding(fault, partial(to_thread, seal, unsealed))

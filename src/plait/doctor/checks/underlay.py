@@ -82,7 +82,7 @@ async def udp_ports(facts: Facts) -> Results:
 async def _mesh(facts: Facts) -> Results:
     config = facts.config
     digest = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
-    if (route := mesh_path.rival(config.mesh, digest)) is not None:
+    if (route := facts.until_change(mesh_path.rival, config.mesh, digest)) is not None:
         yield Finding(faults.MESH_OVERLAPPED(prefix=route.prefix, device=route.device, mesh=config.mesh))
 
 

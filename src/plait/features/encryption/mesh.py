@@ -71,7 +71,7 @@ from plait.retry import LAST_RETRY_S, Retry
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.follow import Changes, Full, follow
-from plait.tasks import notices, until_one_ends, wait_at_most
+from plait.tasks import next_tick, notices, until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.mesh")
 
@@ -80,7 +80,7 @@ T = TypeVar("T")
 CHECK_EVERY_S = 5.0
 """Between checks for changes that the kernel sends no notice of."""
 FILTER_EVERY_S = 30.0
-"""Between checks of the filter without a notice of the kernel."""
+"""Between checks of the guards without a notice of the kernel."""
 ROUTES_EVERY_S = 60.0
 SESSION_S = 180.0
 """WireGuard's REJECT_AFTER_TIME."""
@@ -208,14 +208,12 @@ class Mesh(UnderlayPart):
             if monotonic() - self._routes_read_at > ROUTES_EVERY_S or not self._outer_devices:
                 await self._read_routes()
             mtu_bytes = self._carried_bytes
-            missing = await to_its_end(partial(mesh_path.faults, path, mtu_bytes))
+            missing = await to_its_end(partial(self._inspect, path, mtu_bytes))
             if missing or self._existing is None:
                 await self._make(path, mtu_bytes)
                 log.info("the way into the mesh is there", by=self.kind, mtu=mtu_bytes, missing=missing)
             await self._set_peers(path)
-            if self.kind == wireguard.USERSPACE:
-                await to_its_end(partial(wireguard.enlarge_buffers, *path.devices))
-            elif self._may_be_threaded and self._on_device:
+            if self.kind == wireguard.KERNEL and self._may_be_threaded and self._on_device:
                 await self._turn_threads_off(path)
             if self._is_unsaved:
                 self._remember()
@@ -225,13 +223,19 @@ class Mesh(UnderlayPart):
             self.mtu_bytes = mtu_bytes
             self._driver.appear_again()
 
+    def _inspect(self, path: MeshPath, mtu_bytes: int) -> list[str]:
+        """Return what is missing, and enlarge the buffers of new sockets. Blocks."""
+        if self.kind == wireguard.USERSPACE:
+            wireguard.enlarge_buffers(*path.devices)
+        return mesh_path.faults(path, mtu_bytes)
+
     async def _guard(self) -> None:
         assert self._guards is not None
         assert self._path is not None
-        await to_its_end(self._guards.ensure_route)
         if monotonic() - self._filtered_at > FILTER_EVERY_S:
             self._filtered_at = monotonic()  # Before the work: a notice that comes meanwhile resets it.
             try:
+                await to_its_end(self._guards.ensure_route)
                 self._filter.report(await to_its_end(self._guards.refused) if self.confined else {})
                 await to_its_end(partial(self._guards.ensure_table, self._filter.rules(self._path)))
                 await self._ensure_policy(self._guards)
@@ -276,6 +280,7 @@ class Mesh(UnderlayPart):
             assert self._vswitch is not None
             await self._vswitch.lead_out(mesh_path.BRIDGE, path.link, is_new=is_new)
         await to_its_end(partial(mesh_path.lead_in, path, mtu_bytes))
+        await to_its_end(partial(wireguard.enlarge_buffers, *path.devices))
 
     async def _turn_threads_off(self, path: MeshPath) -> None:
         self._may_be_threaded = False
@@ -412,7 +417,7 @@ class Mesh(UnderlayPart):
                 self._engine.faults.set_state("mesh route", Message(reason, remedy))
             if reason is not None:
                 self._engine.faults.set_state("mesh route", "ok")
-            await asyncio.sleep(CHECK_EVERY_S)
+            await next_tick(CHECK_EVERY_S)
         await asyncio.Event().wait()
 
     async def _repair(self) -> None:

@@ -92,7 +92,10 @@ class _Relay(msgspec.Struct, gc=False):
 
 
 class Detector:
-    """`others`: the live members except this one; `find`: a member's address and version, None if unknown."""
+    """`others`: the live members except this one; `find`: a member's address and version, None if unknown.
+
+    Probes are sent at multiples of `probe_s` after `probes_from`, or else after a random time.
+    """
 
     def __init__(
         self,
@@ -102,6 +105,8 @@ class Detector:
         out: Outbox,
         random: Random,
         timing: Timing,
+        *,
+        probes_from: float | None = None,
     ) -> None:
         self._host = host
         self._others = others
@@ -111,7 +116,7 @@ class Detector:
         self._timing = timing
         self._numbers = random.getrandbits(32)
         self._order: list[str] = []
-        self._next_probe: float | None = None
+        self._next_probe = probes_from
         self._probe: _Probe | None = None
         self._suspicions: dict[str, _Suspicion] = {}
         self._relays: dict[int, _Relay] = {}
@@ -218,7 +223,7 @@ class Detector:
             # A probe that is not over (this host is patient) is not cut short.
             if self._probe is None:
                 self._begin_probe(now)
-            self._next_probe = max(now, self._next_probe + self._timing.probe_s)
+            self._next_probe += ((now - self._next_probe) // self._timing.probe_s + 1) * self._timing.probe_s
         self.due = self._next_due()
         return accusations
 

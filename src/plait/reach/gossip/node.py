@@ -57,7 +57,8 @@ A host overrides a forged log with a higher version, which must stay in the rang
 
 class Node:
     """`address`: at which other hosts reach this one. `now_ms`: see `Knowledge`. `seeds`: addresses of
-    possible members. `authors`: the keys by which hosts sign, this one included.
+    possible members. `authors`: the keys by which hosts sign, this one included. `probes_from`: see
+    `Detector`.
     """
 
     def __init__(
@@ -71,6 +72,7 @@ class Node:
         now: float,
         seeds: Iterable[str] = (),
         timing: Timing | None = None,
+        probes_from: float | None = None,
     ) -> None:
         self.host = host
         self.timing = timing or Timing()
@@ -83,7 +85,9 @@ class Node:
         self._rumours = Rumours(self.timing, now)
         self._exchange = Exchange(self.know, self._out, random, self.timing, now)
         members = self.know.members
-        self._detector = Detector(host, members.others, members.find, self._out, random, self.timing)
+        self._detector = Detector(
+            host, members.others, members.find, self._out, random, self.timing, probes_from=probes_from
+        )
         self._lost = UnreachableHosts(self.know, self._exchange, self._out, random, self.timing, now)
         self._inherited: set[str] = set()
         self._is_in = False
@@ -197,7 +201,7 @@ class Node:
         """When `tick` has something to do."""
         due = self._exchange.due
         if self._is_in:
-            due = min(min(due, self._detector.due), self._lost.due)
+            due = min(due, self._detector.due, self._lost.due if self._lost.has_any else due)
         elif self._exchange.is_complete(CLUSTER):
             return 0.0
         return min(due, self._rumours.due) if self._rumours else due

@@ -14,6 +14,7 @@ from plait.reach.gossip.knowledge import Contradicted, Event, Unsigned
 from plait.reach.gossip.log import Change
 from plait.reach.gossip.node import Node
 from plait.reach.gossip.options import Timing
+from plait.tasks import first_tick
 from plait.wire.errors import MalformedMessage
 from plait.wire.gossip.encryption import Refused
 
@@ -65,6 +66,7 @@ class Gossip:
             now=self.now,
             seeds=seeds,
             timing=self._timing,
+            probes_from=first_tick(asyncio.get_running_loop()),
         )
         self.listens.set()
         self.go_on()

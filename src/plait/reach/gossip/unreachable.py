@@ -32,6 +32,11 @@ class UnreachableHosts:
         self._unknown: list[str] = []
         self.due = now + timing.reconnect_s
 
+    @property
+    def has_any(self) -> bool:
+        """Whether `due` needs a timer. Otherwise `tick` only tidies up, which can wait for another one."""
+        return bool(self._resting or self._unknown or self._know.ahead or self._know.cards.dead)
+
     def set_seeds(self, addresses: Iterable[str]) -> None:
         """Replace the addresses at which unknown hosts may answer."""
         self._unknown = list(addresses)
