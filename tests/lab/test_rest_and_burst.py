@@ -1,21 +1,36 @@
 """What a cluster's host costs at rest and in a burst of starts, by counts."""
 
+import re
 import time
+from contextlib import ExitStack
 
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.costs import BURST_COMMITS, WAKE_UPS_PER_S, commits, ten_containers, twenty_services, wake_ups
+from tests.support.unused import unused_among
 
 from plait.agent.replica.burst import LONGEST_S
+from plait.lab.host import LabHost
 from plait.lab.waiting import wait_until
 from plait.store import keys
 
 pytestmark = pytest.mark.slow
 
 
+def logging_imports(start_agent):
+    def start(host: LabHost, **options):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("PYTHONVERBOSE", "1")
+            return start_agent(host, **options)
+
+    return start
+
+
 @pytest.fixture(scope="module")
 def cluster():
-    with ten_containers(lab_name()) as (lab, engine):
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        patch.setattr(LabHost, "start_agent", logging_imports(LabHost.start_agent))
+        lab, engine = stack.enter_context(ten_containers(lab_name()))
         wait_until(lambda: are_reported(lab, 10), "the store has all ports")
         yield lab, engine
 
@@ -33,6 +48,12 @@ def test_the_agent_wakes_seldom_in_a_quiet_minute(cluster):
     per_s = (wake_ups(agent) - before) / 60
     print(f"{per_s:.1f} wake-ups a second")
     assert per_s <= WAKE_UPS_PER_S
+
+
+def test_the_agent_has_imported_no_unused_feature(cluster):
+    modules = re.findall(r"^import '(\S+)' #", cluster[0].host("h1").agent_log.read_text(), re.MULTILINE)
+    assert "plait.frontends.docker.plugin" in modules
+    assert unused_among(modules) == []
 
 
 def test_compose_up_of_twenty_services_takes_few_commits(cluster):

@@ -1,14 +1,14 @@
 """The features' parts for the driver of an agent or of a controller."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from plait.agent.driver import Driver, Extension
+from plait.agent.first_use import OnFirstCall
 from plait.agent.part import Part
 from plait.agent.punts.learning import Learning
 from plait.agent.switch.datapath import SwitchSockets
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features import PARTS, Hook
-from plait.features.direct.agent import LinkPresence, NumberedConnections
 from plait.features.dns.agent import Dns
 from plait.features.dns.supervisor import ResolverSupervisor
 from plait.features.domains.agent import DomainRules
@@ -16,12 +16,13 @@ from plait.features.encryption.agent import Migration
 from plait.features.encryption.membership import MeshVtep
 from plait.features.encryption.mesh import Mesh
 from plait.features.fastpath.agent import FastPath
-from plait.features.metrics.agent import metrics_parts
 from plait.features.observe.agent import Observations
 from plait.features.on_demand.agent import OnDemandLookup
 from plait.features.port_limits.agent import ConnectionLimits
 from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import FloodDetector, ThrottledPorts, ThrottlingReport
+from plait.model.direct import DirectConnection
+from plait.model.view.records import DirectHere
 
 FEATURE_PARTS: Hook[Extension] = Hook(PARTS)
 
@@ -35,15 +36,7 @@ def core_parts(driver: Driver) -> Iterator[Part]:
     if isinstance(driver.vtep, MeshVtep):
         yield (mesh := Mesh(driver, driver.vtep))
         yield Migration(driver, driver.vtep, mesh)
-    # Without a direct link, these two remove what the state cache has of a former one.
-    yield LinkPresence(engine, config.direct_link, switch.put_out)
-    yield NumberedConnections(
-        engine, switch.put_out, switch.flows_with, is_wanted=config.direct_link is not None
-    )
-    if config.direct_link is not None:
-        from plait.features.direct.probes import DirectProbes
-
-        yield DirectProbes(engine, switch)
+    yield from _direct_parts(driver)
 
     yield (lookup := OnDemandLookup(engine, driver.store, driver.reach, config, switch))
     driver.intent.unwatched, punts.on_paused = lookup.networks.wanted, lookup.packets.hold
@@ -64,7 +57,30 @@ def core_parts(driver: Driver) -> Iterator[Part]:
 
     yield (observations := Observations(engine, driver.store, switch, dns.hooks))
     punts.on_sample = observations.receive
-    yield from metrics_parts(driver, guards)
+    yield from _metrics_parts(driver, guards)
+
+
+def _direct_parts(driver: Driver) -> Iterator[Part]:
+    engine, link, switch = driver.engine, driver.config.direct_link, driver.switch
+    if link is None and not (engine.view.count(DirectHere) or engine.view.count(DirectConnection)):
+        return
+    from plait.features.direct.agent import LinkPresence, NumberedConnections
+    from plait.features.direct.probes import DirectProbes
+
+    # Without a direct link, these two remove what the state cache has of a former one.
+    yield LinkPresence(engine, link, switch.put_out)
+    yield NumberedConnections(engine, switch.put_out, switch.flows_with, is_wanted=link is not None)
+    if link is not None:
+        yield DirectProbes(engine, switch)
+
+
+def _metrics_parts(driver: Driver, guards: FrameGuards | None) -> Iterable[Part]:
+    def create() -> list[Part]:
+        from plait.features.metrics.agent import metrics_parts
+
+        return list(metrics_parts(driver, guards))
+
+    return create() if driver.config.metrics_address else [OnFirstCall("metrics", lambda: create()[0])]
 
 
 EXTENSIONS: tuple[Extension, ...] = (*FEATURE_PARTS, core_parts)

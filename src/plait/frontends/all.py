@@ -1,19 +1,21 @@
 """All frontends of an agent."""
 
+from plait.agent.first_use import OnFirstCall
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachments import Attachments
-from plait.frontends.cni.calls import Cni
 from plait.frontends.connectivity.participant import ConnectivityTester
 from plait.frontends.host_networks import HostNetworks
-from plait.frontends.netavark import Netavark
 from plait.frontends.plugging import PlugCalls
 from plait.model.entities import DEFAULT_PROJECT
+
+_OF_CONTAINERS = "networks", "routers", "groups", "limits", "services", "declarations", "applications"
+"""The parts of `Intent` that are imported at the start, so that no container's start waits for them."""
 
 
 def frontends(site: Site) -> list[Part]:
     """Return the frontends of one host; they share its attachments."""
-    site.own.intent(DEFAULT_PROJECT).load()
+    site.own.intent(DEFAULT_PROJECT).load(*_OF_CONTAINERS)
     attachments = Attachments(site)
     parts = [
         attachments,
@@ -27,4 +29,15 @@ def frontends(site: Site) -> list[Part]:
         from plait.frontends.docker.traefik.provider import TraefikProvider
 
         parts += DockerPlugin(site, attachments), TraefikProvider(site, attachments.containers)
-    return [*parts, PlugCalls(attachments), Cni(attachments, site), Netavark(attachments, site)]
+
+    def cni() -> Part:
+        from plait.frontends.cni.calls import Cni
+
+        return Cni(attachments, site)
+
+    def netavark() -> Part:
+        from plait.frontends.netavark import Netavark
+
+        return Netavark(attachments, site)
+
+    return [*parts, PlugCalls(attachments), OnFirstCall("cni", cni), OnFirstCall("netavark", netavark)]

@@ -110,13 +110,13 @@ class Intent:
         """Return another project in the same store."""
         return Intent(self.store, project=project, vnis=self._given_vnis)
 
-    def load(self) -> None:
-        """Import all parts now, for a process that lives longer than a command.
+    def load(self, *parts: str) -> None:
+        """Import these parts now, or else all, for a process that lives longer than a command.
 
-        An upgrade replaces the files under a running agent, which must not import some of the new ones.
+        An upgrade replaces the files under a running process, which must not import some of the new ones.
         """
         for name, part in vars(Intent).items():
-            if isinstance(part, cached_property):
+            if isinstance(part, cached_property) and (name in parts or not parts):
                 getattr(self, name)
 
     @property

@@ -11,7 +11,7 @@ from tests.unit.agent.scene import running
 from plait.agent.agent import Agent
 from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
-from plait.agent.options.config import Config
+from plait.agent.options.config import Config, load
 from plait.agent.part import Part, Parts
 from plait.agent.punts.dispatch import PuntService
 from plait.agent.state_cache_journal import DiskView
@@ -43,7 +43,9 @@ class Added(Part):
 
 
 async def test_confirmations_reach_the_datapath_before_reports_and_barriers_last(tmp_path: Path) -> None:
-    config = Config(host="h1", underlay_address="192.0.2.1", state_dir=tmp_path, ovs_rundir=tmp_path)
+    direct = {"bridge_mappings": "underlay:br-ex", "direct_ranges": "192.0.2.64/26"}
+    folders = {"state_dir": str(tmp_path), "ovs_rundir": str(tmp_path)}
+    config = load({"host": "h1", "underlay_address": "192.0.2.1", **direct, **folders}, environment={})
     with closing(DiskView(tmp_path / "view")) as disk:
         kinds = [
             type(part)

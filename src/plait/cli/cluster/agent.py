@@ -21,6 +21,7 @@ from plait.cli.output import printable
 from plait.cli.session import Session, output_options
 from plait.operations.operation import examples
 from plait.operations.results import Headline
+from plait.own_modules import run_again
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver, Extension
@@ -53,6 +54,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     # The imports below are heavy: a wrong option is reported before them.
     from plait.agent import log
     from plait.agent.agent import run
+    from plait.agent.first_use import guard_imports
     from plait.agent.part import Task
     from plait.agent.restarts import Restarts
     from plait.cluster.confinement.forwarding import for_member
@@ -63,6 +65,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
 
     extensions = _extensions(config, partial(load, flags, file=config_file))
     log.configure(level=config.log_level, format=config.log_format)
+    guard_imports()
     if refusal is not None:
         extensions.append(partial(_report_last_valid, refusal))
     recording: AbstractContextManager[None] = nullcontext()
@@ -80,7 +83,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
         _refuse("; ".join(str(error) for error in group.exceptions), code=1)
     if begins_anew:
         # As after any restart: from the state cache, and without the open files and sockets.
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        run_again()
 
 
 def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":

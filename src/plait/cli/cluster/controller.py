@@ -1,9 +1,7 @@
 """`plait controller`, and `plait host add` for the hosts that it drives."""
 
 import gc
-import os
 import socket
-import sys
 import time
 from pathlib import Path
 from typing import Any, TypedDict
@@ -21,6 +19,7 @@ from plait.model.pool import DATAPATHS, OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
 from plait.operations.cluster import hosts
 from plait.operations.cluster.membership import controllers
 from plait.operations.operation import examples
+from plait.own_modules import run_again
 
 _FOLDER = click.Path(path_type=Path, file_okay=False)
 _PORT = click.IntRange(1, 65535)
@@ -120,14 +119,16 @@ def controller(ctx: click.Context, /, log_level: str, log_format: str, **given: 
     import asyncio
 
     from plait.agent import log
+    from plait.agent.first_use import guard_imports
     from plait.controller.controller import run
 
     options = _options(ctx.obj.store_url, **given)
     interrupts.leave()
     log.configure(level=log_level, format=log_format)
+    guard_imports()
     gc.freeze()  # Modules stay for ever: full collections need not visit them.
     if asyncio.run(run(options)):
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
+        run_again()
 
 
 def _options(

@@ -5,13 +5,12 @@ import shutil
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
 from plait.agent.preflight import unwritable
 from plait.agent.restarts import last_error
-from plait.diagnose.problems import line_of
-from plait.diagnose.status import HostOverview
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results
 from plait.intent.cluster.silent_hosts import since_text
@@ -19,6 +18,9 @@ from plait.intent.errors import counted, some
 from plait.model import components, fault_kinds
 from plait.model.entities import Problem
 from plait.model.faults import Fault, FaultKind
+
+if TYPE_CHECKING:
+    from plait.diagnose.status import HostOverview
 
 _LEAST_FREE_BYTES = 16 << 20
 
@@ -74,7 +76,7 @@ async def hosts(facts: Facts) -> Results:
             yield Finding(faults.UNDERLAY_SHARED(hosts=some("host", names), address=address))
 
 
-def _host(host: HostOverview, *, is_here: bool) -> Iterator[Finding]:
+def _host(host: "HostOverview", *, is_here: bool) -> Iterator[Finding]:
     name, state = host.state.host.name, host.state
     if host.held is not None:
         remedy = f"correct option store, restore a newer backup, or 'plait store accept {name}'"
@@ -113,6 +115,8 @@ def _components(
 
 
 def _finding(problem: Problem) -> Finding:
+    from plait.diagnose.problems import line_of  # The agent's self-checks don't need it.
+
     return Finding(Fault(_kind_of(problem), line_of(problem), problem.remedy))
 
 

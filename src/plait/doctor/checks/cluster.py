@@ -17,7 +17,7 @@ from plait.agent.api.calls import call
 from plait.agent.options.config import Config
 from plait.cluster import services
 from plait.cluster.admission.join_protocol import JOIN_PORT
-from plait.cluster.etcd import etcd, managing
+from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, Paths, of_store
 from plait.cluster.machine import local_faults
 from plait.cluster.membership import OWN_PORT
@@ -125,6 +125,8 @@ async def membership(facts: Facts) -> Results:
         yield Finding(faults.MEMBERSHIP.quoting(Message(*fault)))
     is_administrator = member_files(facts.config) and files.administrator.certificate.exists()
     if is_administrator and not isinstance(facts.cluster, Exception):
+        from plait.cluster.etcd import managing  # The agent's self-checks read no store.
+
         for host in await managing.unfinished_promotions(files):
             yield Finding(faults.PROMOTION_UNFINISHED(host=host))
 

@@ -10,7 +10,6 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.features.chains.intent import Functions
 from plait.features.chains.model import Function
 from plait.features.chains.records import FUNCTION
 from plait.intent.errors import IntentError
@@ -90,6 +89,8 @@ class ReturningMembers(Part):
                 ports = containers.get((function.project, each.name), {})
                 ingress, egress = (ports.get(network) for network in each.networks)
                 if ingress and egress and not (function.member_at(ingress) and function.member_at(egress)):
+                    from plait.features.chains.intent import Functions
+
                     try:
                         await Functions(self._store, function.project).put_back(
                             function.id, each, (ingress, egress)

@@ -10,7 +10,8 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
+from typing import TYPE_CHECKING
 
 import structlog
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 from plait.agent.driver import Driver
 from plait.agent.part import DevicePart, Part, Task
 from plait.features.devices import host
+from plait.features.devices.host import UNUSABLE
 from plait.features.devices.model import (
     DEVICES,
     SESSION_S,
@@ -26,7 +28,6 @@ from plait.features.devices.model import (
     DeviceHost,
     with_port,
 )
-from plait.features.devices.namespace import UNUSABLE
 from plait.features.devices.options import DeviceOptions
 from plait.features.devices.reports import HostReport, PortChanges
 from plait.features.devices.view import DEVICE_KEY, Desired, ServesDevices, desired
@@ -38,6 +39,9 @@ from plait.net.host_uplink.link import public_addresses
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import PlugRequest
 from plait.tasks import wait_until
+
+if TYPE_CHECKING:
+    from plait.features.devices.namespace import DeviceNamespace
 
 log = structlog.get_logger("plait.devices")
 
@@ -66,7 +70,6 @@ class DeviceServer(DevicePart):
         self._config = driver.config
         self._options = driver.config.of(DeviceOptions)
         self._underlay_address = driver.vtep.outside
-        self._namespace = host.namespace_of(driver.config)
         self._namespace_lock = asyncio.Lock()
         self._report = HostReport(driver.store)
         self._ports = PortChanges(driver.store, driver.config.host)
@@ -78,6 +81,10 @@ class DeviceServer(DevicePart):
         self._endpoint = self._firewall = self._problem = ""
         self._poll_at = self._survey_at = 0.0
         driver.engine.on_dirty(self._on_dirty, endpoints=False)
+
+    @cached_property
+    def _namespace(self) -> "DeviceNamespace":
+        return host.namespace_of(self._config)
 
     def allow_writes(self, is_allowed: bool) -> None:
         self._report.allow_writes(is_allowed)

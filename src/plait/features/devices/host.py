@@ -1,10 +1,10 @@
 """The parts of a host that devices need: a private key, a namespace, and a UDP port in the firewall."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from plait.agent.options.config import Config
 from plait.features.devices.model import public_key
-from plait.features.devices.namespace import DeviceNamespace
 from plait.features.devices.options import DeviceOptions
 from plait.model.checks import Invalid
 from plait.net import wireguard
@@ -14,9 +14,21 @@ from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Opening, blocks, commands
 from plait.net.host_services import digest_of
 from plait.net.host_uplink.link import default_devices
+from plait.net.links import LinkUnusable
+from plait.net.namespaces import NamespaceUnusable
+from plait.net.wireguard import WireguardUnusable
+
+if TYPE_CHECKING:
+    from plait.features.devices.namespace import DeviceNamespace
 
 
-def namespace_of(config: Config) -> DeviceNamespace:
+UNUSABLE = (WireguardUnusable, NamespaceUnusable, LinkUnusable, OSError)
+"""All that a host's namespace for devices raises."""
+
+
+def namespace_of(config: Config) -> "DeviceNamespace":
+    from plait.features.devices.namespace import DeviceNamespace
+
     return DeviceNamespace(digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host))
 
 
@@ -34,9 +46,7 @@ def private_key(config: Config) -> str:
         # A private key has the form of a public one. `wg` would print a damaged key in its refusal.
         return public_key(file.read_text(errors="replace").strip())
     except Invalid:
-        raise wireguard.WireguardUnusable(
-            f"{file} has no key: restore it, or remove it for a new key"
-        ) from None
+        raise WireguardUnusable(f"{file} has no key: restore it, or remove it for a new key") from None
 
 
 def openings(config: Config) -> list[Opening]:

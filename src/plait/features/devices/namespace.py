@@ -21,17 +21,16 @@ from functools import partial
 from pathlib import Path
 from time import monotonic, sleep
 
+from plait.features.devices.host import UNUSABLE
 from plait.features.devices.view import Desired, DeviceLink, DeviceRoute
 from plait.model.entities import DEVICE_LINK_PREFIX
 from plait.model.topology import span
 from plait.net import links, namespaces, nftables, wireguard
 from plait.net.host_uplink.link import versions
-from plait.net.links import End, LinkUnusable
-from plait.net.namespaces import NamespaceUnusable, inside, output, run
+from plait.net.links import End
+from plait.net.namespaces import inside, output, run
 from plait.net.sockets import in_use
-from plait.net.wireguard import DeviceState, WireguardUnusable
-
-UNUSABLE = (WireguardUnusable, NamespaceUnusable, LinkUnusable, OSError)
+from plait.net.wireguard import DeviceState
 
 _MTU_BYTES = 65000
 """The host fragments the tunnel of a large packet, because the namespace has no address for ICMP errors."""

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from plait.agent.part import Part
 from plait.agent.report.own_records import OwnRecords
-from plait.features.devices.intent import delete_leftover, disable_expired, take_over
 from plait.features.devices.model import Device, DeviceHost
 from plait.features.devices.records import REPORT
 from plait.intent import IntentError
@@ -79,6 +78,8 @@ class PortChanges(Part):
     async def run(self) -> None:
         """Run for ever."""
         while await self._wake.wait():
+            from plait.features.devices.intent import delete_leftover, disable_expired, take_over
+
             self._wake.clear()
             try:
                 for device in self._claimed:

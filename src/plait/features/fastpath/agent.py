@@ -27,15 +27,12 @@ from plait.agent.part import Addition, CachePart, ConnectionPart, Turn, Underlay
 from plait.agent.switch.datapath import SwitchSockets
 from plait.features.fastpath.bpf import entries, veth
 from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, unmapped
-from plait.features.fastpath.bpf.programs import Programs, stop_left
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes
 from plait.features.fastpath.wires import Wires
-from plait.flows import packet
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
-from plait.flows.trace import NotSimulated, Switch
 from plait.model.entities import LiveHost, Port, Transport
 from plait.model.view.lens import Lens
 from plait.model.view.records import Uplinks
@@ -101,6 +98,8 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
                     veth.remove_cutter(self._rundir)
                     if not veth.existing(self._place):
                         return
+                from plait.features.fastpath.bpf.programs import Programs
+
                 self.links.use(Programs(), is_on=self._is_wanted)
             except OSError as error:
                 self._state = f"off: {error.strerror or error}"
@@ -122,6 +121,8 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
     def _stop_left(self) -> None:
         """Stop an earlier agent's programs: they know nothing of flows that change from now on."""
         for device in veth.existing(self._place):
+            from plait.features.fastpath.bpf.programs import stop_left
+
             with suppress(OSError, KeyError):
                 stop_left(socket.if_nametoindex(device))
                 return
@@ -243,6 +244,9 @@ async def count_decisions(
     ]
     if not traced:
         return
+    from plait.flows import packet
+    from plait.flows.trace import NotSimulated, Switch
+
     compiler = engine.compiler
     rules = {key: entry.owner.id for key, entry in compiler.flows.items() if entry.owner.kind == "rule"}
     tunnels = {port for port, _, vni in (each[0] for each in traced) if vni}

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -22,7 +23,6 @@ from plait.agent.engine import Engine
 from plait.agent.part import DevicePart, SwitchOnly
 from plait.apps.qos import dscp, rate_limit
 from plait.features.fastpath.bpf import veth
-from plait.features.fastpath.bpf.programs import Programs
 from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
 from plait.model import qos
 from plait.model.entities import Network, Port
@@ -39,6 +39,9 @@ from plait.net.netlink_messages import request_changes
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
 from plait.retry import Retry
+
+if TYPE_CHECKING:
+    from plait.features.fastpath.bpf.programs import Programs
 
 log = structlog.get_logger("plait.fastpath")
 
@@ -101,7 +104,7 @@ class FastPathLinks(DevicePart):
         self._alone = asyncio.Lock()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def use(self, programs: Programs, *, is_on: bool) -> None:
+    def use(self, programs: "Programs", *, is_on: bool) -> None:
         """Begin with the programs; `is_on`: whether connections may go past the switch. Raises OSError.
 
         They replace those of an earlier agent at once, which would keep forwarding by outdated flows.
@@ -248,7 +251,7 @@ class FastPathLinks(DevicePart):
             if links.exists(device):
                 self._engine.faults.set(f"fast path link {device}", UNCONNECTED(device=device, error=error))
 
-    async def _join(self, programs: Programs, states: Mapping[str, LinkState]) -> dict[str, str]:
+    async def _join(self, programs: "Programs", states: Mapping[str, LinkState]) -> dict[str, str]:
         """Give devices their MTUs and links, and let their ports learn. Return why that failed for some."""
         mtus = {device: self._mtus.get(device, state.mtu_bytes) for device, state in states.items()}
         resized = [device for device, state in states.items() if state.mtu_bytes != mtus[device]]
@@ -276,7 +279,7 @@ class FastPathLinks(DevicePart):
         self._note_states(programs, {each: state for each, state in states.items() if each not in failures})
         return failures
 
-    def _note_states(self, programs: Programs, states: Mapping[str, LinkState]) -> None:
+    def _note_states(self, programs: "Programs", states: Mapping[str, LinkState]) -> None:
         for device, state in states.items():
             programs.change_port(*self._indexes[device], is_near=not state.leads_away)
         for port in [id for id, device in self._devices.items() if device in states]:

@@ -12,14 +12,17 @@ import asyncio
 import socket
 import sys
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.features.fastpath.bpf.programs import Programs
 from plait.features.fastpath.bpf.veth import BEHIND_CUTTER
 from plait.model.policy import Action, Group, Rule
 from plait.model.view.records import Key, Observed
 from plait.tasks import wait_at_most
+
+if TYPE_CHECKING:
+    from plait.features.fastpath.bpf.programs import Programs
 
 TICK_S = 0.25
 LASTS_S = 0.1
@@ -38,7 +41,7 @@ class Openings(Part):
         self._have_changed = asyncio.Event()
         engine.on_dirty(self._on_dirty, "rule", "group", "observed")
 
-    def use(self, programs: Programs) -> None:
+    def use(self, programs: "Programs") -> None:
         self.programs = programs
         self._have_changed.set()
 
@@ -76,7 +79,7 @@ class Openings(Part):
                 self.programs.let_open(0)
                 self._introduce(self.programs, 0)
 
-    def _introduce(self, programs: Programs, lasts_s: float) -> None:
+    def _introduce(self, programs: "Programs", lasts_s: float) -> None:
         """Send the SYNs of connections that have lasted for so long through the switch."""
         with suppress(OSError):
             # No socket without need: closing a packet socket waits for the kernel's readers, some 10 ms.

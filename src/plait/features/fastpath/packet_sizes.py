@@ -13,11 +13,14 @@ Joining packets at the receiver instead costs more than it saves.
 import asyncio
 from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
 from plait.agent.part import Part
-from plait.features.fastpath.bpf.programs import Programs
 from plait.net.packet_sizes import LARGE_BYTES, USUAL_BYTES, set_sent
 from plait.net.threads import to_its_end
+
+if TYPE_CHECKING:
+    from plait.features.fastpath.bpf.programs import Programs
 
 TICK_S = 0.1
 CALM_S = 2.0
@@ -33,7 +36,7 @@ class PacketSizes(Part):
         self._programs: Programs | None = None
         self._is_on = asyncio.Event()
 
-    def use(self, programs: Programs) -> None:
+    def use(self, programs: "Programs") -> None:
         self._programs = programs
         self._is_on.set()
 

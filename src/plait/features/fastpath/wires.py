@@ -9,17 +9,20 @@ Rule 1: traffic that the fast path can't forward passes the switch, and `problem
 import socket
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.switch.datapath import SwitchSockets
-from plait.features.fastpath.bpf.programs import Programs
 from plait.features.fastpath.bpf.veth import ensure_cutter
 from plait.model.entities import LiveHost, Network
 from plait.model.view.records import DirectHere, Key
 from plait.net.links import LinkUnusable
 from plait.net.vswitch.types import Underlay
+
+if TYPE_CHECKING:
+    from plait.features.fastpath.bpf.programs import Programs
 
 log = structlog.get_logger("plait.fastpath")
 
@@ -43,7 +46,7 @@ class Wires:
         self._repeated: object = None
         engine.on_dirty(self._on_dirty, "host", "network", "room")
 
-    def use(self, programs: Programs, underlay: Underlay) -> None:
+    def use(self, programs: "Programs", underlay: Underlay) -> None:
         """Start, or continue with another underlay."""
         self._programs, self._underlay = programs, underlay
         self.problem = _reason_against(underlay)

@@ -17,7 +17,7 @@ import socket
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import msgspec
 import structlog
@@ -28,10 +28,8 @@ from plait.agent.faults import Faults
 from plait.agent.part import Part
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.apps.host_services import aliases
-from plait.features.metadata.documents import Guest, GuestInterface, find
 from plait.features.metadata.flows import HTTP_PORT
 from plait.features.metadata.model import Metadata
-from plait.features.metadata.nova import Nova, NovaInstance
 from plait.features.metadata.options import MetadataOptions
 from plait.features.metadata.view import METADATA_KEY, MetadataAddresses
 from plait.flows.alias import port_of
@@ -43,6 +41,10 @@ from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, H
 from plait.protocols.lease import router_of
 from plait.protocols.subnets import with_resolvers
 from plait.retry import Retry
+
+if TYPE_CHECKING:
+    from plait.features.metadata.documents import Guest, GuestInterface
+    from plait.features.metadata.nova import Nova
 
 ARRIVES_WITHIN_S = 5.0
 """The port and its metadata are two records: a guest may ask before the second one is here."""
@@ -93,8 +95,10 @@ class Guests:
                     await self._arrival.wait()
         return None
 
-    def of(self, asker: Requester) -> Guest:
+    def of(self, asker: Requester) -> "Guest":
         """Return the metadata that the guest may read."""
+        from plait.features.metadata.documents import Guest
+
         port, metadata = asker.port, asker.metadata
         lens = Lens(self._engine.view)
         return Guest(
@@ -135,7 +139,9 @@ class Guests:
             self._arrival = asyncio.Event()
 
 
-def _interface(lens: Lens, port: Port) -> GuestInterface:
+def _interface(lens: Lens, port: Port) -> "GuestInterface":
+    from plait.features.metadata.documents import GuestInterface
+
     network = lens.network(port.network)
     if network is None:
         return GuestInterface(port.id, port.mac, None, ())
@@ -164,7 +170,7 @@ class MetadataServer(Part):
         self,
         guests: Guests,
         place: ServicesNamespace,
-        nova: Nova | None,
+        nova: "Nova | None",
         *,
         port: int = HTTP_PORT,
         asks_within_s: float = ASKS_WITHIN_S,
@@ -206,6 +212,9 @@ class MetadataServer(Part):
                 await repaired.wait()
 
     async def _respond(self, request: HttpRequest) -> HttpResponse:
+        from plait.features.metadata.documents import find
+        from plait.features.metadata.nova import NovaInstance
+
         asker = await self._guests.asking(request.peer)
         if asker is None:
             return HttpResponse(404, b"this port has no metadata")
@@ -233,8 +242,11 @@ def parts(driver: Driver) -> Iterator[Part]:
     if place is None:
         return
     engine.change([Change(MetadataAddresses, "", MetadataAddresses(options.metadata_addresses))])
-    url, secret = options.metadata_proxy, options.metadata_proxy_secret or ""
-    nova = None if url is None else Nova(url, secret, partial(engine.faults.set_state, "metadata"))
+    nova = None
+    if (url := options.metadata_proxy) is not None:
+        from plait.features.metadata.nova import Nova
+
+        nova = Nova(url, options.metadata_proxy_secret or "", partial(engine.faults.set_state, "metadata"))
     yield MetadataServer(Guests(engine), place, nova, faults=engine.faults)
 
 

@@ -12,6 +12,7 @@ import asyncio
 import time
 from collections.abc import Iterable
 from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -23,8 +24,6 @@ from plait.features.dns.hooks import NameHooks
 from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName, ResolvedName
 from plait.features.observe.names import ResolvedNames
 from plait.features.observe.packets import EndpointIndex, TappedPacket, frame_of
-from plait.features.observe.sockets import open_connections
-from plait.features.observe.watch import HostObservation
 from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -41,6 +40,9 @@ from plait.store.follow import Changes, Full, Unavailable, follow
 from plait.store.lease import LeaseKeeper
 from plait.wire.openflow.actions import resubmit
 from plait.wire.openflow.packets import PacketIn
+
+if TYPE_CHECKING:
+    from plait.features.observe.watch import HostObservation
 
 log = structlog.get_logger("plait.observe")
 
@@ -114,6 +116,8 @@ class Observations(Part):
         if not before:
             self._endpoints = EndpointIndex(self._engine.view)
         for each in observations:
+            from plait.features.observe.watch import HostObservation
+
             watch = before.get(each.id) or HostObservation(
                 each, self._engine.view, self._endpoints, self._names
             )
@@ -167,7 +171,7 @@ class Observations(Part):
             await asyncio.sleep(TICK_S)
         await self._store.revoke(lease.id)
 
-    async def _report(self, watch: HostObservation, lease: LeaseId) -> float:
+    async def _report(self, watch: "HostObservation", lease: LeaseId) -> float:
         """Write a watch's new results, if it has any. Return the seconds until its next report."""
         of, problem = watch.observation, _NO_SWITCH
         with suppress(SwitchUnavailable, SwitchRefused):
@@ -183,7 +187,7 @@ class Observations(Part):
             return 0
         return of.interval_s if report is not None and (report.samples or report.drops) else MIN_INTERVAL_S
 
-    async def _visit_switch(self, watch: HostObservation) -> str:
+    async def _visit_switch(self, watch: "HostObservation") -> str:
         """Read the counters, or send the probe. Return the problem, if there is one."""
         engine, of, connection = self._engine, watch.observation, self._switch.connection
         if connection is not self._connection:
@@ -209,6 +213,8 @@ class Observations(Part):
             watch.counters.read(engine.view, observed, meters)
         was_ready, watch.is_ready = watch.is_ready, True
         if of.has_lookups and not was_ready:
+            from plait.features.observe.sockets import open_connections
+
             samples, watch.unread = await open_connections(engine.view, self._endpoints, of.project)
             watch.receive_open(samples, time.time())
         if of.probe is not None and of.stage is Stage.SEND and not watch.has_sent:

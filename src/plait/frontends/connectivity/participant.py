@@ -20,9 +20,6 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
-from plait.frontends.connectivity import exchanges
-from plait.frontends.connectivity.checks import ConnectivityChecks
-from plait.frontends.connectivity.exchanges import INTERFACE
 from plait.intent import Intent, PortSpec
 from plait.intent.connectivity import leftovers, read_ways, remove_leftovers
 from plait.model.checks import Invalid
@@ -154,6 +151,8 @@ class ConnectivityTester(Part):
             log.exception("connectivity test failed, the agent goes on", test=request.id)
 
     async def _plug_and_probe(self, request: Request, lease: LeaseId) -> None:
+        from plait.frontends.connectivity import exchanges
+
         number = request.number(self._host)
         async with AsyncExitStack() as stack:
             listening: list[socket.socket] = []
@@ -172,6 +171,8 @@ class ConnectivityTester(Part):
     async def _plugged_endpoint(
         self, request: Request, role: Role
     ) -> AsyncIterator[tuple[PrivateNamespace, Attached]]:
+        from plait.frontends.connectivity.exchanges import INTERFACE
+
         number, key = request.number(self._host), f"connectivity/{request.id}/{role.kind}"
         port = PortSpec(
             name=role.name(number),
@@ -191,6 +192,8 @@ class ConnectivityTester(Part):
     async def _probe(
         self, request: Request, namespace: PrivateNamespace, client: Attached
     ) -> tuple[Result, ...]:
+        from plait.frontends.connectivity.checks import ConnectivityChecks
+
         config = self._site.config
         access = await read_ways(Intent(self._site.store, project=project_of(request.id)), request)
         uplinks = {mapping.physical for mapping in config.bridge_mappings}
