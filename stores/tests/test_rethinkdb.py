@@ -1,7 +1,7 @@
 """RethinkDB's settings, rights, and rules of the list."""
 
 import asyncio
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from unittest.mock import patch
 
 import pytest
@@ -12,6 +12,7 @@ from tests.contract.databases.workload import until
 from plait.store.api import StoreError, StoreUnavailable
 from plait.store.contract.engine import put
 from plait.store.open import open_store
+from plait_rethinkdb.driver import ABANDONED_AFTER, LARGE_BYTES, MOVED_TOGETHER
 
 TABLE = r.db("plait").table("log")
 
@@ -24,6 +25,15 @@ def kind():
 def as_admin(database, *queries):
     with r.connect(*database.servers[0].member.address) as connection:
         return [query.run(connection) for query in queries][-1]
+
+
+def positions_in_the_head(database):
+    return as_admin(database, TABLE.get("head")["entries"]["id"])
+
+
+async def read_after(log, position, count):
+    async with aclosing(log.entries()) as entries:
+        return [await anext(entries) for _ in range(position + count)][position:]
 
 
 @pytest.mark.parametrize(
@@ -108,3 +118,58 @@ async def test_a_stalled_writers_entry_at_a_removed_position_is_never_read(datab
             await anext(lagging)
         async with aclosing(log.entries()) as new:
             assert await anext(new) == (last + 2, b"kept")
+
+
+async def test_concurrent_writers_need_few_queries_and_leave_no_gap(database):
+    entries = [b"%d" % number for number in range(4 * MOVED_TOGETHER)]
+    async with AsyncExitStack() as stack:
+        logs = [await stack.enter_async_context(log_of(database)) for _ in entries]
+        last = await logs[0].last()
+        with patch("plait_rethinkdb.client.Query", wraps=r.net.Query) as query:
+            await asyncio.gather(*(log.append(entry) for log, entry in zip(logs, entries, strict=True)))
+        positions, stored = zip(*await read_after(logs[0], last, len(entries)), strict=True)
+    assert query.call_count < 1.2 * len(entries)
+    assert positions == tuple(range(last + 1, last + 1 + len(entries)))
+    assert sorted(stored) == sorted(entries)
+    assert len(positions_in_the_head(database)) < MOVED_TOGETHER
+
+
+@pytest.mark.parametrize(
+    "interrupted_at", [".filter(", ".update("], ids=["before the copy", "after the copy"]
+)
+async def test_an_entry_is_read_once_and_leaves_the_head_when_its_move_was_interrupted(
+    database, interrupted_at
+):
+    large = bytes(LARGE_BYTES + 1)
+    build_query = r.net.Query
+
+    def failing(kind, token, term, options):
+        if interrupted_at in str(term):
+            raise StoreUnavailable("interrupted")
+        return build_query(kind, token, term, options)
+
+    async with log_of(database) as log:
+        for _ in range(MOVED_TOGETHER - 1 - await log.last()):
+            await log.append(b"earlier")
+        with (
+            patch("plait_rethinkdb.client.Query", failing),
+            pytest.raises(StoreUnavailable, match="interrupted"),
+        ):
+            await log.append(large)
+        position = await log.last()
+        await log.append(b"later")
+        expected = [(position, large), (position + 1, b"later")]
+        assert position in positions_in_the_head(database)
+        assert await read_after(log, position - 1, 2) == expected
+        for _ in range(ABANDONED_AFTER):
+            await log.append(b"later")
+        assert positions_in_the_head(database) == [await log.last()]
+        assert await read_after(log, position - 1, 2) == expected
+
+
+async def test_a_large_entry_leaves_the_head_at_once(database):
+    async with log_of(database) as log:
+        await log.append(large := bytes(LARGE_BYTES + 1))
+        position = await log.last()
+        assert position not in positions_in_the_head(database)
+        assert await read_after(log, position - 1, 1) == [(position, large)]

@@ -1,11 +1,12 @@
 """RethinkDB: `rethinkdb[+tls]://[user:password@]host[,host…][/database][?replicas=N]`.
 
-The table `log` has a row for each entry, with its position as the key, a row for each pulse, and the floor.
+The table `log` has the head, a row for each older entry, keyed by position, and a row for each pulse.
+The head holds the last position, the newest entries, and the floor, up to which entries are removed.
 
-Rule 1: a writer takes the first free position. The server searches for it, so distance decides no race.
-Rule 2: a change feed only wakes the reader, because it also shows writes that a failover will undo.
-Rule 3: `trim` raises the floor before it deletes, and readers check the floor after they have read. So they
-ignore the row of a stalled writer that has found a deleted position free.
+Rule 1: one atomic write of the head numbers an entry and stores it, so writers don't race and leave no gap.
+Rule 2: an entry is copied to its row before it leaves the head, and readers read the head first. So they find
+every entry, although RethinkDB reads and writes only one row atomically.
+Rule 3: a change feed only wakes the reader, because it also shows writes that a failover will undo.
 """
 
 import asyncio
@@ -25,10 +26,14 @@ PORT = 28015
 TABLE = "log"
 FAILOVER_REPLICAS = 3
 
-_FLOOR = 1 << 52
-"""The floor's key: above all positions, so one read ends with it, and below all keys that are text."""
+MOVED_TOGETHER = 16
+LARGE_BYTES = 4000
+"""Each commit rewrites the head, so a larger entry moves to its row at once."""
+ABANDONED_AFTER = 256
+"""An entry that is this many positions old and still in the head has lost the writer that was to move it."""
+
+_EMPTY_HEAD = {"id": "head", "floor": 0, "last": 0, "entries": []}
 _READ_TOGETHER = 200
-_TRIED_TOGETHER = 6
 
 
 def open_store(text: str) -> Driver:
@@ -48,6 +53,17 @@ def _replicas(url: ServerUrl) -> int:
     return url.number("replicas", FAILOVER_REPLICAS if len(url.addresses) > 1 else 1)
 
 
+def _appended(_: Any, head: Any, first: Any) -> Any:
+    """Return `head` with the entry of `first`, the head that the writer inserts into an empty table."""
+    row = first["entries"][0].merge({"id": head["last"] + 1})
+    return head.merge({"last": head["last"] + 1, "entries": head["entries"].append(row)})
+
+
+def _with_position(result: Any) -> Any:
+    """Return the result of a write with the last position instead of the whole head."""
+    return result.without("changes").merge({"position": result["changes"][0]["new_val"]["last"].default(0)})
+
+
 class RethinkLog:
     """A connection to one server, which passes each query on to the table's primary."""
 
@@ -59,10 +75,7 @@ class RethinkLog:
         self._appending = asyncio.Lock()
         self._database = url.path or "plait"
         self._table = r.db(self._database).table(TABLE)
-        self._floor = self._table.get(_FLOOR)["position"].default(0)
-        newest = self._table.between(1, _FLOOR).order_by(index=r.desc("id")).limit(1)
-        self._last = newest["id"].nth(0).default(self._floor)
-        self._insert = r.expr(lambda last, entry: self._insert_after(last, entry))
+        self._head = self._table.get(_EMPTY_HEAD["id"])
 
     async def open(self) -> None:
         await self._client.open(self._url, self._address)
@@ -72,37 +85,35 @@ class RethinkLog:
         await self.last()
 
     async def append(self, entry: bytes) -> None:
-        async with self._appending:
-            while not (await self._write(r.do(self._last, r.binary(entry), self._insert)))["inserted"]:
-                pass
+        first = _EMPTY_HEAD | {"last": 1, "entries": [{"id": 1, "entry": r.binary(entry)}]}
+        insert = self._table.insert(first, conflict=_appended, return_changes=True)
+        async with self._appending:  # A burst of one client must not fill the head.
+            position = (await self._write(insert.do(_with_position)))["position"]
+            if position % MOVED_TOGETHER == 0:
+                await self._move(position - MOVED_TOGETHER + 1, position)
+            elif len(entry) > LARGE_BYTES:
+                await self._move(position, position)
 
     async def entries(self) -> AsyncIterator[tuple[int, bytes]]:
-        position = await self._client.run(self._floor) + 1
-        feed = self._table.between(position, _FLOOR).pluck("id").changes(squash=True, include_states=True)
-        async for _ in self._client.batches(feed):
-            while True:
-                unread = self._table.between(position, _FLOOR + 1).order_by(index="id").limit(_READ_TOGETHER)
-                rows = {row["id"]: row for row in await self._client.run(unread.coerce_to("array"))}
-                has_more = len(rows) == _READ_TOGETHER
-                floor = rows.pop(_FLOOR, {"position": 0})["position"]
-                if has_more:
-                    floor = await self._client.run(self._floor)
-                if floor >= position:
-                    raise StoreUnavailable(f"entry {position} was removed before it was read")
-                for id, row in rows.items():
-                    yield id, bytes(row["entry"])
-                    position = id + 1
-                if not has_more:
-                    break
+        position = await self._client.run(self._head["floor"].default(0)) + 1
+        changes = self._head.changes(squash=True, include_initial=True)
+        async for lasts in self._client.batches(
+            changes.map(lambda change: change["new_val"]["last"].default(0))
+        ):
+            while position <= max(lasts, default=0) and (entries := await self._read(position)):
+                for entry in entries:
+                    yield position, entry
+                    position += 1
 
     async def last(self) -> int:
-        return int(await self._client.run(self._last))
+        return int(await self._client.run(self._head["last"].default(0)))
 
     async def trim(self, up_to: int) -> None:
-        def higher(_: Any, old: Any, new: Any) -> Any:
-            return r.branch(new["position"] > old["position"], new, old)
+        def trimmed(head: Any) -> Any:
+            kept = head["entries"].filter(lambda row: row["id"] > up_to)
+            return {"floor": r.max([head["floor"], up_to]), "entries": kept}
 
-        await self._write(self._table.insert({"id": _FLOOR, "position": up_to}, conflict=higher))
+        await self._write(self._head.update(trimmed))
         await self._write(self._table.between(1, up_to + 1).delete())
 
     async def write_pulse(self, lease: LeaseId, pulse: int) -> None:
@@ -143,13 +154,33 @@ class RethinkLog:
         create = database.table_create(TABLE, replicas=_replicas(self._url))
         await self._client.run(database.table_list().contains(TABLE).or_(create))
 
-    def _insert_after(self, last: Any, entry: Any, step: int = 1) -> Any:
-        """Return a query that tries the next positions in turn. ReQL has no loop that can write and stop."""
-        attempt = self._table.insert({"id": last + step, "entry": entry}, conflict=lambda _, old, __: old)
-        if step == _TRIED_TOGETHER:
-            return attempt
-        further = self._insert_after(last, entry, step + 1)
-        return attempt.do(lambda result: r.branch(result["unchanged"].eq(1), further, result))
+    async def _read(self, first: int) -> list[bytes]:
+        """Return some entries from a position on."""
+
+        def unread(head: Any) -> Any:
+            return head.merge({"entries": head["entries"].filter(lambda row: row["id"] >= first)})
+
+        head = await self._client.run(self._head.default(_EMPTY_HEAD).do(unread))
+        positions = range(first, head["last"] + 1)[:_READ_TOGETHER]
+        rows = {row["id"]: row for row in head["entries"]}
+        if moved := set(positions) - rows.keys():
+            found = await self._client.run(self._table.get_all(*moved).coerce_to("array"))
+            rows |= {row["id"]: row for row in found}
+        if first <= head["floor"] or not rows.keys() >= moved:
+            raise StoreUnavailable(f"entry {first} was removed before it was read")
+        return [bytes(rows[position]["entry"]) for position in positions]
+
+    async def _move(self, first: int, last: int) -> None:
+        """Move these entries, and abandoned ones, from the head to rows. A repeated move changes nothing."""
+
+        def is_due(row: Any) -> Any:
+            return r.le(first, row["id"], last) | (row["id"] <= last - ABANDONED_AFTER)
+
+        def without_them(head: Any) -> Any:
+            return {"entries": head["entries"].filter(lambda row: ~is_due(row))}
+
+        await self._write(self._table.insert(self._head["entries"].filter(is_due), conflict="replace"))
+        await self._write(self._head.update(without_them))
 
     async def _write(self, term: Any) -> Any:
         result = await self._client.run(term)
