@@ -9,7 +9,10 @@ from plait.frontends.host_networks import HostNetworks
 from plait.frontends.plugging import PlugCalls
 from plait.model.entities import DEFAULT_PROJECT
 
-_OF_CONTAINERS = "networks", "routers", "groups", "limits", "services", "declarations", "applications"
+_OF_CONTAINERS = (
+    *("networks", "routers", "gateways", "groups", "limits"),
+    *("services", "declarations", "applications", "hosts"),
+)
 """The parts of `Intent` that are imported at the start, so that no container's start waits for them."""
 
 
