@@ -10,7 +10,7 @@ stays in the host's namespace, where the device was made.
 Rule 3: the filter has the times of expiry, so they hold without the agent.
 Rule 4: the translation for a device's other networks has no state, and the filter sees the client's side.
 
-Only differences are written, so a repair disturbs no packet. All calls block, and raise `UNUSABLE`.
+Only differences are written, so a repair disturbs no packet. All calls block, and raise `host.UNUSABLE`.
 Source: ip-rule(8), ip-route(8), nft(8); wireguard.com/netns.
 """
 
@@ -21,16 +21,15 @@ from functools import partial
 from pathlib import Path
 from time import monotonic, sleep
 
-from plait.features.devices.host import UNUSABLE
 from plait.features.devices.view import Desired, DeviceLink, DeviceRoute
 from plait.model.entities import DEVICE_LINK_PREFIX
 from plait.model.topology import span
 from plait.net import links, namespaces, nftables, wireguard
 from plait.net.host_uplink.link import versions
 from plait.net.links import End
-from plait.net.namespaces import inside, output, run
+from plait.net.namespaces import NamespaceUnusable, inside, output, run
 from plait.net.sockets import in_use
-from plait.net.wireguard import DeviceState
+from plait.net.wireguard import DeviceState, WireguardUnusable
 
 _MTU_BYTES = 65000
 """The host fragments the tunnel of a large packet, because the namespace has no address for ICMP errors."""
@@ -120,7 +119,7 @@ class DeviceNamespace:
             wireguard.set_device(self.tunnel, key=key, port=port)
             run("ip", "link", "set", self.tunnel, "mtu", str(_MTU_BYTES), "netns", self.name)
             run("ip", "-n", self.name, "link", "set", self.tunnel, "up")
-        except UNUSABLE:
+        except (WireguardUnusable, NamespaceUnusable, OSError):
             self._remove_tunnel()
             raise
         self._key = key
