@@ -2,7 +2,8 @@
 
     bench/run idle [--seconds 60] [--earlier COMMIT]
 
-Claims: at most 1.25 % of a core and 46 wake-ups a second, on one of three hosts with 10 containers.
+Claims: at most 46 wake-ups a second, and half of the CPU time of b61fbb31, on one of three hosts with 10
+containers. CPU time depends on the machine and its load, so only its ratio within one run has a goal.
 
 CPU time includes the programs that the agent runs, and wake-ups include gRPC's threads. With
 `--earlier`, the agents of that commit rest in the same seconds, in a lab of their own. `bench/footprint`
@@ -27,9 +28,11 @@ from frame.record import Record
 
 PLAIT = "Plait"
 GOALS = {
-    "CPU": ("% core", at_most(1.25)),
+    "CPU": ("% core", None),
     "wake-ups": ("1/s", at_most(46)),
+    "wake-ups without gRPC": ("1/s", None),
 }
+BASELINE = f"{PLAIT} at b61fbb31"
 SETTLES_S = 10
 
 
@@ -37,6 +40,7 @@ def used(agent: int) -> dict[str, float]:
     return {
         "CPU": 100 * cpu_with_children_s(agent),
         "wake-ups": wake_ups(agent),
+        "wake-ups without gRPC": wake_ups(agent, with_grpc=False),
     }
 
 
@@ -58,6 +62,9 @@ def measure(agents: dict[str, int], seconds: float) -> None:
         for who in agents:
             rate = (after[who][what] - before[who][what]) / seconds
             record.add(what, [rate], who=who, unit=unit, goal=goal if who == PLAIT else None)
+    if BASELINE in agents:
+        now, then = (after[who]["CPU"] - before[who]["CPU"] for who in (PLAIT, BASELINE))
+        record.add("CPU beside b61fbb31", [now / then], unit="×", goal=at_most(0.5))
     for who, agent in agents.items():
         for name, pid in processes(agent).items():
             record.add(f"memory without files, {name}", [memory_mb(pid, "RssAnon")], who=who, unit="MB")

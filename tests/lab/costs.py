@@ -16,8 +16,9 @@ from plait.lab.outside import FAR_V4
 from plait.store import keys
 
 BURST_COMMITS = 25
-WAKE_UPS_PER_S = 46
-"""The bound for all threads: the goal of `bench/run idle`, which is a tenth above the usual count."""
+WAKE_UPS_PER_S, OWN_WAKE_UPS_PER_S = 50, 28
+"""The bounds for all threads, and without gRPC's, which vary: a tenth above the counts on a busy machine."""
+_OF_GRPC = re.compile(r"Name:\s+(event_engine|grpc|lifeguard)")
 
 
 def twenty_services(engine: Engine, *, on_plait: bool) -> Path:
@@ -51,7 +52,8 @@ def commits(lab: Lab) -> int:
     return lab.frontend.run(lambda intent: intent.store.get([keys.STORE_IDENTITY])).revision
 
 
-def wake_ups(pid: int) -> int:
+def wake_ups(pid: int, *, with_grpc: bool = True) -> int:
     """Return how often the threads of a process have gone to sleep so far. Source: proc(5)."""
     statuses = (status.read_text() for status in Path(f"/proc/{pid}/task").glob("*/status"))
-    return sum(int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0]) for status in statuses)
+    counted = (status for status in statuses if with_grpc or not _OF_GRPC.match(status))
+    return sum(int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0]) for status in counted)

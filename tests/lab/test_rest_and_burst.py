@@ -6,7 +6,15 @@ from contextlib import ExitStack
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.costs import BURST_COMMITS, WAKE_UPS_PER_S, commits, ten_containers, twenty_services, wake_ups
+from tests.lab.costs import (
+    BURST_COMMITS,
+    OWN_WAKE_UPS_PER_S,
+    WAKE_UPS_PER_S,
+    commits,
+    ten_containers,
+    twenty_services,
+    wake_ups,
+)
 from tests.support.unused import unused_among
 
 from plait.agent.replica.burst import LONGEST_S
@@ -43,10 +51,12 @@ def are_reported(lab, ports: int) -> bool:
 
 def test_the_agent_wakes_seldom_in_a_quiet_minute(cluster):
     agent = cluster[0].host("h1").agent.id.pid
-    before = wake_ups(agent)
+    before, own_before = wake_ups(agent), wake_ups(agent, with_grpc=False)
     time.sleep(60)
     per_s = (wake_ups(agent) - before) / 60
-    print(f"{per_s:.1f} wake-ups a second")
+    own_per_s = (wake_ups(agent, with_grpc=False) - own_before) / 60
+    print(f"{per_s:.1f} wake-ups a second, {own_per_s:.1f} without gRPC")
+    assert own_per_s <= OWN_WAKE_UPS_PER_S
     assert per_s <= WAKE_UPS_PER_S
 
 
