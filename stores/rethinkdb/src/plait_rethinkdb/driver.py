@@ -134,7 +134,7 @@ class RethinkLog:
         if config["write_acks"] != "majority":
             found.append(f"{table} can lose commits at a failover: set its write_acks to majority")
         if len(config["shards"]) > 1:
-            found.append(f"{table} has several shards, which are read out of order: reconfigure it to one")
+            found.append(f"{table} has several shards, each of which can stop it: reconfigure it to one")
         voters = min(len(shard["replicas"]) - len(shard["nonvoting_replicas"]) for shard in config["shards"])
         if voters < FAILOVER_REPLICAS and max(voters, len(self._url.addresses)) > 1:
             found.append(
