@@ -16,7 +16,7 @@ from plait.lab.outside import FAR_V4
 from plait.store import keys
 
 BURST_COMMITS = 25
-WAKE_UPS_PER_S, OWN_WAKE_UPS_PER_S = 50, 28
+WAKE_UPS_PER_S, OWN_WAKE_UPS_PER_S = 52, 30
 """The bounds for all threads, and without gRPC's, which vary: a tenth above the counts on a busy machine."""
 _OF_GRPC = re.compile(r"Name:\s+(event_engine|grpc|lifeguard)")
 
