@@ -21,8 +21,8 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.features.dns.feed import EntryFeed
-from plait.features.dns.hooks import NameHooks
 from plait.features.dns.guards import remove_guards
+from plait.features.dns.hooks import NameHooks
 from plait.features.dns.launcher import socket_of
 from plait.features.dns.lookups import NameLookups
 from plait.features.dns.outputs import Outputs

@@ -32,11 +32,11 @@ _LIST_BYTES = 1 << 18
 
 
 class Interception(ContainerPart):
-    """`socket` is the one at which the resolver takes redirects."""
+    """`handover` is the socket at which the resolver takes redirects."""
 
-    def __init__(self, engine: Engine, socket: Path) -> None:
+    def __init__(self, engine: Engine, handover: Path) -> None:
         self._engine = engine
-        self._socket = socket
+        self._handover = handover
         self._daemon = DockerDaemon()
         self._served: dict[str, Intercepted] = {}
         self._resolver: socket.socket | None = None
@@ -62,7 +62,7 @@ class Interception(ContainerPart):
             async def notice_end() -> None:
                 await loop.sock_recv(resolver, 1)
 
-            await loop.sock_connect(resolver, str(self._socket))
+            await loop.sock_connect(resolver, str(self._handover))
             if listed := await loop.sock_recv(resolver, _LIST_BYTES):
                 served = msgspec.msgpack.decode(listed, type=list[Intercepted])
                 self._served.clear()
