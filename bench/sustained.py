@@ -7,8 +7,7 @@ least 0.9 times the requests of a Caddy with its defaults, and a host 0.85 times
 
 The lab of `tests/lab/load` runs in QEMU, whose clock counts instructions, so this machine may be busy. Two
 further hosts route their bridges over WireGuard. First each load is counted alone, with the agents stopped.
-Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets. The
-default rate nearly fills the bridge's tracker, which keeps each connection to a published port for 120 s.
+Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets.
 """
 
 import argparse

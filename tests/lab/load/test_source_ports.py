@@ -46,7 +46,7 @@ def test_the_status_warns_before_a_connection_lacks_a_source_port() -> None:
         with netns.inside(lab.provider.far, lambda: socket.socket(type=socket.SOCK_DGRAM)) as server:
             server.bind((FAR_V4, 7000))
             server.settimeout(30)
-            netns.inside(client.namespace, lambda: send(range(2000, 2000 + PORTS * 3 // 4)))
+            netns.inside(client.namespace, lambda: send(range(2000, 2000 + PORTS * 4 // 7)))
             assert WARNING not in problems(host)
             netns.inside(client.namespace, lambda: send(range(30_000, 30_000 + PORTS // 16)))
         wait_until(lambda: WARNING in problems(host), "the status warns", timeout_s=180, every_s=5)

@@ -14,7 +14,6 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.features.port_limits.fairness import NEAR
 from plait.flows.zones import FIRST_SHARED
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_uplink import HAIRPIN_PORTS, PROXY
@@ -23,6 +22,9 @@ from plait.net import conntrack
 from plait.net.conntrack import SourceNat
 from plait.net.host_uplink.ruleset import OWN_PORTS
 
+_NEAR = 0.6
+"""The kernel tries 248 ports from uneven random starts, so it can fail once two thirds of a range are taken.
+Source: `nf_nat_l4proto_unique_tuple`."""
 _MASQUERADE_PORTS = range(1024, 65536)
 """The kernel's choice if a rule names no range. Source: net/netfilter/nf_nat_core.c."""
 _PROXY = {ip_address(address).packed for address in PROXY.values()}
@@ -47,7 +49,7 @@ class SourcePorts(Part):
 
     def note_total(self, entries: int) -> None:
         """Note the number of all entries in the kernel's tracker."""
-        if entries >= NEAR * min(len(HAIRPIN_PORTS), self._ports_of_switch()):
+        if entries >= _NEAR * min(len(HAIRPIN_PORTS), self._ports_of_switch()):
             self._may_be_full.set()
         else:
             self._may_be_full.clear()
@@ -72,7 +74,7 @@ def nearly_full(connections: Iterable[SourceNat], ports_of_switch: int) -> Itera
     """Yield a warning for each range of which these connections hold most ports."""
     used = Counter((each.path, _range_size(each, ports_of_switch)) for each in connections)
     for (path, ports), count in used.items():
-        if count >= NEAR * ports:
+        if count >= _NEAR * ports:
             source, address = ip_address(path.source), ip_address(path.destination)
             destination = f"{address} port {path.destination_port}"
             yield FEW_SOURCE_PORTS(ports=f"{ports:,}", source=source, destination=destination)

@@ -67,8 +67,8 @@ def connections(count: int, zone: int, source: str, port: int, *, has_dnat: bool
         (nat_zone(1), "203.0.113.1", 20000, True, 64512),
     ],
 )
-def test_a_range_is_named_when_one_destination_takes_four_fifths_of_it(zone, source, port, has_dnat, size):
-    below = connections(-(-size * 4 // 5) - 1, zone, source, port, has_dnat=has_dnat)
+def test_a_range_is_named_when_one_destination_takes_three_fifths_of_it(zone, source, port, has_dnat, size):
+    below = connections(-(-size * 3 // 5) - 1, zone, source, port, has_dnat=has_dnat)
     elsewhere = connections(size // 2, zone, source, port, has_dnat=has_dnat, to=80)
     assert not list(nearly_full(below + elsewhere, 1000))
     (fault,) = nearly_full([*below, below[0], *elsewhere], 1000)
@@ -77,11 +77,11 @@ def test_a_range_is_named_when_one_destination_takes_four_fifths_of_it(zone, sou
 
 def test_the_tracker_is_read_only_when_it_could_fill_the_narrowest_range() -> None:
     ports = SourcePorts(engine := Engine("h1"))
-    ports.note_total(13_000)
+    ports.note_total(9_800)
     assert not ports._may_be_full.is_set()
     cut = Publication(
         id="p", name="p", network="outside", protocol=Protocol.TCP, number=47_000, target_port=80, service="s"
     )
     engine.change([Change(Publication, cut.id, cut)])
-    ports.note_total(13_000)
+    ports.note_total(9_800)
     assert ports._may_be_full.is_set()
