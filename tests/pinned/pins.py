@@ -55,7 +55,7 @@ _RANDOM = re.compile(r"\b(?:[0-9a-f]{8}){1,2}\b|\b02(?::[0-9a-f]{2}){5}\b")
 
 
 def helps(world: World) -> Texts:
-    for _, command in commands("", cli):
+    for _, command in (("", cli), *commands("", cli)):
         # click keeps the option from a command's first context, which in another test may have lacked -h.
         vars(command)["_help_option"] = None
     yield "plait --help-all", world.run("--help-all")
