@@ -297,7 +297,7 @@ def main() -> None:
             for line in machine.stdout or ():
                 if line.startswith("{"):
                     figure = json.loads(line)
-                    record.add(**figure, goal=GOALS.get(figure["what"]))
+                    record.add(**figure, goal=GOALS.get(figure["what"]) if figure["who"] == PLAIT else None)
                 else:
                     print(line, end="", file=sys.stderr)
     sys.exit(machine.returncode)
