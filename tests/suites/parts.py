@@ -16,6 +16,7 @@ GATE = {
     # The host's netfilter and the switch share the kernel's connection tracker.
     "host_uplink": (
         *("host_uplink/test_compose.py", "host_uplink/test_host.py", "host_uplink/test_traffic.py"),
+        "host_uplink/test_compose.py::test_a_project_means_what_it_means_on_docker_s_bridge[shop]",
         "host_uplink/test_matrix.py::test_plait_leaves_the_host_as_closed_as_docker_alone[allow-list]",
         "host_uplink/test_edge.py::test_rules_in_docker_user_hold_for_a_container_s_address_and_port",
         "host_uplink/test_edge.py::test_udp_keeps_its_source_port_and_a_successor_gets_the_peers",

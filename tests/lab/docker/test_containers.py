@@ -240,7 +240,7 @@ def test_the_first_group_of_a_project_needs_the_store(
 
 
 @pytest.mark.usefixtures("other_group")
-@pytest.mark.parametrize("label", ["plait.group", "plait.groups"])
+@pytest.mark.parametrize("label", [pytest.param("plait.group", marks=pytest.mark.slow), "plait.groups"])
 def test_a_container_is_closed_until_its_groups_can_filter_it(
     lab: Lab, engines: Engines, network: MakeNetwork, label: str
 ) -> None:

@@ -29,7 +29,7 @@ FILES = sorted(Path(FOLDER).glob("*.json")) if FOLDER else []
 SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_SEEDS", "1")))
 IS_LONG = bool(FILES) or len(SEEDS) > 1
 OTHERS = [*map(projects.at_random, SEEDS), *(json.loads(each.read_text()) for each in FILES)]
-PROJECTS = [projects.SHOP, *(pytest.param(each, marks=pytest.mark.slow) for each in OTHERS)]
+PROJECTS = [projects.SHOP, *OTHERS]
 
 
 def on_the_bridge(lab: Lab, project: dict, places: dict, folder: Path) -> judge.Observed:
@@ -65,6 +65,7 @@ def judged(lab: Lab, project: dict, places: dict, expected: judge.Observed) -> l
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("project", PROJECTS, ids=lambda each: each["name"])
 def test_a_project_means_what_it_means_on_docker_s_bridge(
     lab: Lab, engines: Engines, project: dict, tmp_path: Path

@@ -32,7 +32,7 @@ def connections(end: Endpoint, zone: int) -> list[str]:
     return [line for line in lines if line.strip()]
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.slow)])
 def test_an_agent_that_ends_and_starts_again_loses_nothing_of_filtered_streams_and_sends_nothing(
     lab: Lab,
     network: MakeNetwork,

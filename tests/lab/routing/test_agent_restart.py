@@ -15,7 +15,7 @@ from plait.model.entities import Transport
 AGENT = "h1"
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.slow)])
 def test_an_agent_that_ends_and_starts_again_disturbs_no_routed_traffic(
     lab: Lab, routed: Routed, number: signal.Signals
 ) -> None:
