@@ -17,7 +17,7 @@ from plait.model.entities import AddressPair, Port
 from plait.model.grants import Confinement, Grant
 from plait.model.membership import Admission
 from plait.store import keys
-from plait.store.api import Committed, Put
+from plait.store.api import Committed, KeyAt, Put
 from plait.store.kinds import CLAIM, COPY, has_trait, records_of
 from plait.store.reads import read_below
 
@@ -78,8 +78,11 @@ class Checked:
         changes = {write.key: getattr(write, "value", None) for write in writes}
         is_current = isinstance(await self.store.commit(compares, []), Committed)
         for what, forged in self.chance.sample([*forgeries(changes, stored)], 6) if is_current else ():
+            # Removing a key that h2 has removed meanwhile is no forgery.
+            removed = [key for key in forged.keys() - changes.keys() if key in stored and forged[key] is None]
+            guards = [*compares, *(KeyAt(key, stored[key].revision) for key in removed)]
             try:
-                outcome = await Committer().commit(self.store, "h1", compares, forged)
+                outcome = await Committer().commit(self.store, "h1", guards, forged)
                 self.results[f"accepted {what}" if isinstance(outcome, Committed) else "forged"] += 1
             except NotGranted:
                 self.results["forged"] += 1
