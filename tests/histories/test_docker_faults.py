@@ -5,10 +5,11 @@ import random
 from unittest.mock import patch
 
 import pytest
-from tests.histories.test_containers import Link
+from tests.histories.test_containers import Disk, Link
 from tests.histories.test_docker import VERSIONS, docker_host
 from tests.histories.test_stores import rush
 
+from plait.frontends.docker.adoption.keeper import AdoptedNetworks
 from plait.net.links import LinkUnusable
 
 
@@ -177,3 +178,35 @@ async def test_containers_with_different_groups_that_start_together_are_never_cl
     docker.on_running = note_groups
     await asyncio.gather(run(docker, "plain"), run(docker, "jailed", {"plait.groups": "jail"}))
     assert first == {"plain": (), "jailed": host.groups["jail"]}
+
+
+def restart_without_records(host):
+    host.disk = Disk()
+    host.set_cut(True)
+    host.restart_agent()
+
+
+@on_host
+async def test_the_status_names_a_refused_start_on_a_host_without_store_and_replica(host, docker):
+    restart_without_records(host)
+    web = await run(docker, "web")
+    await asyncio.sleep(30)
+    assert "'web' could not start" in host.status()
+    host.set_cut(False)
+    await asyncio.sleep(30)
+    await host.check_settled()
+    assert (web.state, host.status()) == ("running", "ok")
+
+
+@on_host
+async def test_adoptions_wait_for_the_store_on_a_host_without_a_replica(host, docker):
+    restart_without_records(host)
+    plugin = host.agent.plugin
+    host.agent.tasks.append(
+        keeper := asyncio.create_task(AdoptedNetworks(plugin._site, plugin.networks).run())
+    )
+    for is_cut in (True, False):
+        host.set_cut(is_cut)
+        await asyncio.sleep(30)
+        assert not keeper.done()
+    await host.check_quiet()

@@ -280,7 +280,11 @@ class ContainerFollower:
                 container = await self._engine.container(id)
             await self._leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
-            problems += [*self._refused.follow(id, container), *await self._apply(id, container, began_at)]
+            if refusal := self._refused.follow(id, container):
+                problems += refusal
+                # Without a replica, the rest fails until the store is back.
+                self._queue.report(id, self._inspect, problems)
+            problems += await self._apply(id, container, began_at)
         except _TROUBLE as error:
             if self._starting.has_started:
                 self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])

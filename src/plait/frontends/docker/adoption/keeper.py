@@ -62,7 +62,7 @@ class AdoptedNetworks(Part):
     async def run(self) -> None:
         await self._site.engine.gate.opened()
         await self._site.own.replica.ready.wait()
-        if not self._adoptions.by_name and not any(docker.bridge for docker in await self._networks.all()):
+        if not await self._has_adoptions():
             await self._is_used.wait()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_docker())
@@ -76,6 +76,15 @@ class AdoptedNetworks(Part):
                 if is_done:
                     retry.succeeded()
                 await wait_at_most(self._is_due, None if is_done else retry.next_delay_s())
+
+    async def _has_adoptions(self) -> bool:
+        """A host that has lost its replica waits for the store, which has copies of the records."""
+        retry = Retry(last_s=_LONGEST_PAUSE_S)
+        while not self._adoptions.by_name:
+            with suppress(StoreError):
+                return any(docker.bridge for docker in await self._networks.all())
+            await retry.pause()
+        return True
 
     async def _follow_docker(self) -> None:
         async for retry in Retry():
