@@ -153,10 +153,10 @@ def _stands(lab: Lab, internet: Network) -> dict[str, set[str]]:
     """All that Docker could have left in the store and on the hosts.
 
     Addresses that hosts have outside are theirs, once they had a use for them. The group that closes ports
-    stays, too.
+    stays, too, and so do a host's reports.
     """
     stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
-    passing = (keys.CURSORS, keys.HEALTH, keys.HOSTS, keys.epoch.prefix())
+    passing = (keys.CURSORS, keys.HEALTH, keys.HOSTS, keys.HOST_REPORTS, keys.epoch.prefix())
     closed = stored.get(keys.name("group", "default", CLOSED))
     lasting = (internet.id, CLOSED, closed.value.decode() if closed else CLOSED)
     things = {key for key in stored if not key.startswith(passing) and not any(id in key for id in lasting)}

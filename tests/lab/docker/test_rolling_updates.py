@@ -130,6 +130,8 @@ def test_rolling_updates_lose_no_request(
         for number in range(UPDATES):
             release(number + 1)
             hosts[number % 2].docker("stop", f"v{number}")
+            if number:  # During an outage, a stopped container keeps its address from new ones.
+                hosts[1 - number % 2].docker("rm", f"v{number - 1}")
     sent = [segment for each in clients for segment in each.stop(is_server=False)]
     served = [untranslated(each.stop(is_server=True), sent) for each in captures]
     dropped = Counter(client for segments in served for client in dropped_by_closing(segments))
