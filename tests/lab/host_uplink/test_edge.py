@@ -220,13 +220,13 @@ def test_a_network_can_be_allowed_the_metadata_service(stage: Stage) -> None:
 
 def test_security_groups_decide_between_a_container_and_its_host(ours: Stage) -> None:
     ours.network("web")
-    ours.network("inner", "--internal")
+    ours.network("inner", "--internal", "--subnet=10.78.0.0/24")
     box, inner, host = ours.start("one", "web", "-p8002:80"), ours.start("db", "inner"), ours.host
     neighbour = ours.start("two", "web")
     why = "why", "one", box.gateway, "--port=7000"
     with serving(box.namespace, "one", 80, 81), serving(host.namespace, "host", 7000):
         assert ask(neighbour.namespace, host.address, 8002) == ("one", box.gateway)
-        assert is_silent(inner.namespace, inner.gateway, 7000)
+        assert is_silent(inner.namespace, "10.78.0.1", 7000)
         assert "is host 'h1' itself" in plait(host, *why)
         plait(host, "trace", "one", box.gateway, "--tcp=7000")
         plait(host, "trace", "one", FAR_V4, "--tcp=7000")

@@ -64,12 +64,14 @@ def test_a_restart_of_the_agent_loses_no_packet_and_frees_no_port(servers: Serve
 def test_parts_that_other_programs_remove_come_back(servers: Servers) -> None:
     servers.publish(PortNumber(8080, 80), servers.one, host="h1")
     works(servers)
+    forwarding = servers.h1.run("sysctl", "-n", "net.ipv4.ip_forward").strip()
     for command in (
         "nft flush table inet plait-host",
         "nft delete table inet plait-host",
         "ip address flush dev plait-host",
         "ip link set plait-host down",
         "sysctl -w net.ipv4.ip_forward=0",
+        f"sysctl -w net.ipv4.ip_forward={forwarding}",  # The agent restores only its own, and not Docker's.
         "ip link del plait-host",
     ):
         servers.h1.run(*command.split())

@@ -100,6 +100,8 @@ publish web-1 8080:80/tcp --network wan
 backend add shop web-1 web-2
 mirror create watch --port web-1 --to ids
 chain create inspect --from web --to db --through fw
+application create shop
+application place shop mailer h1
 api token create ci --role reader --all-projects
 bundle case.zip
 store dump plait.dump
