@@ -1,7 +1,6 @@
 """A cluster with one manager, on a real etcd with TLS, and folders as machines."""
 
 import asyncio
-import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, suppress
@@ -10,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from tests.support.daemons.etcd import EtcdServer
+from tests.support.ports import free_port
 
 from plait.cluster import options, services
 from plait.cluster.admission import admission, join_protocol, joining
@@ -111,7 +111,7 @@ class Cluster:
     async def found(self) -> None:
         """Start all, and write what `plait cluster init` does."""
         self.server.start()
-        self.port = _free_port()
+        self.port = free_port()
         own = self.files.administrator
         admin = EtcdAdmin([self.server.endpoint], Tls(self.files.authorities, own.certificate, own.key))
         await admit_first(admin, "m1")
@@ -163,11 +163,6 @@ async def _ended(task: asyncio.Task[None]) -> None:
     task.cancel()
     with suppress(asyncio.CancelledError):
         await task
-
-
-def _free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
 
 
 @pytest.fixture

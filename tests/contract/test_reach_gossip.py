@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.ports import free_port
 from tests.support.stores import FaultyStore
 
 from plait.model.entities import LiveHost
@@ -54,7 +55,7 @@ async def test_plane_reports_a_taken_port_and_listens_once_it_is_free(
     monkeypatch.setattr(module, "PATIENCE_S", 0.1)
     states: list[str] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
-        other.bind(("127.0.0.1", 0))
+        other.bind(("127.0.0.1", free_port()))
         plane = plane_on(other.getsockname()[1], MemoryStore(), states)
         running = asyncio.create_task(plane.run())
         await turns_until(lambda: any("can't listen" in state for state in states))

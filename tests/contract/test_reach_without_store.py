@@ -1,12 +1,12 @@
 """The planes watch and gossip together, while hosts change their endpoints without the store."""
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.ports import free_port
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 
@@ -38,11 +38,6 @@ class PoweredOff(FaultyStore):
         await asyncio.Event().wait()
 
     snapshot = snapshots = get = commit = _hang
-
-
-def free_port() -> int:
-    with socket.create_server((ADDRESSES["a"], 0)) as probe:
-        return probe.getsockname()[1]
 
 
 async def until(holds: Callable[[], bool]) -> None:

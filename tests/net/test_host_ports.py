@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.support.ports import free_port
 
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
@@ -39,8 +40,8 @@ def agent(folder: Path, **own_ports: str) -> HeldPorts:
 
 
 def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(folder: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as program:
-        port = at(program.getsockname()[1])
+    port = at(free_port())
+    with socket.create_server(port.listener[1:]):
         agent(folder).hold([port], 1)
     ports = agent(folder)  # As after a reboot, where the agent starts before the program.
     ports.hold([port], 100)
@@ -56,8 +57,7 @@ def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(fold
 
 
 def test_the_first_port_is_held_before_the_process_has_started(folder, monkeypatch):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = at(free.getsockname()[1])
+    port = at(free_port())
     os.mkfifo(gate := folder / "gate")
     (python := folder / "python").write_text(f'#!/bin/sh\ncat {gate}; exec {sys.executable} "$@"\n')
     python.chmod(0o755)
@@ -74,8 +74,7 @@ def test_the_first_port_is_held_before_the_process_has_started(folder, monkeypat
 
 def test_a_client_that_reads_nothing_delays_no_other_and_each_direction_ends_by_itself(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, ExitStack() as stack:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = at(free.getsockname()[1])
+        port = at(free_port())
         relayed = port.relayed._replace(target_number=server.getsockname()[1])
         agent(folder).hold([replace(port, relayed=relayed)], 1)
         server.settimeout(60)
@@ -102,10 +101,8 @@ def test_a_client_that_reads_nothing_delays_no_other_and_each_direction_ends_by_
 def test_a_new_udp_client_replaces_a_silent_one(folder: Path) -> None:
     udp = partial(socket.socket, type=socket.SOCK_DGRAM)
     with udp() as server, udp() as steady:
-        with udp() as free:
-            for each in (server, free):
-                each.bind(("127.0.0.1", 0))
-            port = at(free.getsockname()[1], protocol=Protocol.UDP)
+        server.bind(("127.0.0.1", 0))
+        port = at(free_port(), protocol=Protocol.UDP)
         relayed = port.relayed._replace(target_number=server.getsockname()[1])
         agent(folder).hold([replace(port, relayed=relayed)], 1)
         server.settimeout(20)
@@ -155,8 +152,7 @@ def test_docker_s_next_server_is_the_first_of_ipv4_behind_the_resolver(tmp_path:
 def test_a_self_check_warns_before_the_relay_is_full(folder: Path, monkeypatch) -> None:
     monkeypatch.setattr(relay, "MOST_CONNECTIONS", 100)
     with socket.create_server(("127.0.0.1", 0)) as server, ExitStack() as stack:
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = at(free.getsockname()[1])
+        port = at(free_port())
         relayed = port.relayed._replace(target_number=server.getsockname()[1])
         agent(folder).hold([replace(port, relayed=relayed)], 1)
         for further_clients, codes in ((70, []), (10, ["relay-nearly-full"])):
@@ -167,8 +163,7 @@ def test_a_self_check_warns_before_the_relay_is_full(folder: Path, monkeypatch) 
 
 
 def test_the_second_publication_of_a_port_is_refused(folder: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        number = free.getsockname()[1]
+    number = free_port()
     ports = agent(folder)
     ports.hold([at(number), at(number, "p2")], 1)
     assert (ports.held, list(ports.refused)) == ([at(number)], ["p2"])

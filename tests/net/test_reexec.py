@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.libraries import PreloadedLibrary
+from tests.support.ports import free_port
 from tests.unit.features.encryption.test_mesh_relay import ONE, TWO, handshake
 
 from plait.agent.host_uplink.desired import HostPort
@@ -46,11 +47,8 @@ def udp_socket() -> socket.socket:
 
 def published(server: socket.socket) -> HostPort:
     """Return a free port that leads to this server."""
-    with socket.socket(socket.AF_INET, server.type) as free:
-        free.bind((LOOPBACK, 0))
-        listener = Listener(
-            Protocol.TCP if server.type == socket.SOCK_STREAM else Protocol.UDP, *free.getsockname()
-        )
+    protocol = Protocol.TCP if server.type == socket.SOCK_STREAM else Protocol.UDP
+    listener = Listener(protocol, LOOPBACK, free_port())
     target = *server.getsockname(), LOOPBACK
     return HostPort("p1", listener, relay.Port(*listener, *target, ""), Target(*target), True)
 

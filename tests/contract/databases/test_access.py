@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 from tests.support.daemons.databases import Server
-from tests.support.daemons.etcd import free_ports
+from tests.support.ports import free_ports
 
 from plait.lab import recipes
 from plait.lab.recipes import ServerTls

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Self
 from urllib.parse import quote, urlencode
 
-from tests.support.daemons.etcd import free_ports
+from tests.support.ports import free_ports
 
 from plait.lab.errors import LabError
 from plait.lab.recipes import RECIPES, USER, Member, ServerTls, sentinel

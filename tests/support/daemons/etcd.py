@@ -2,10 +2,11 @@
 
 import re
 import signal
-import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+
+from tests.support.ports import free_ports
 
 from plait.lab.errors import LabError
 from plait.lab.recipes import ServerTls
@@ -142,12 +143,3 @@ class EtcdServer:
         cluster = ",".join(f"{server._name}={server._peer_url}" for server in servers)
         for server in servers:
             server._cluster = cluster
-
-
-def free_ports(count: int) -> list[int]:
-    """Return ports that no process uses now; all are held while they are searched, so that they differ."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [int(each.getsockname()[1]) for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports

@@ -1,8 +1,7 @@
 """Every bad input: one clear line, a non-zero exit, nothing half done."""
 
-import socket
-
 import pytest
+from tests.support.ports import free_port
 
 from .made_once import made_once
 
@@ -119,8 +118,7 @@ def test_a_wrong_store_url_is_named_with_the_valid_forms(refused, url: str) -> N
 
 
 def test_an_unreachable_store_is_reported(refused, tmp_path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port = server.getsockname()[1]
+    port = free_port()
     refused("--store", f"etcd://127.0.0.1:{port}", "network", "list", says=f"127.0.0.1:{port}")
     refused("--store", f"etcd://127.0.0.1:{port}", "status", says=f"127.0.0.1:{port}")
     refused("--store", f"etcd://127.0.0.1:{port}", "status", "--wait", "0.3", says="store")

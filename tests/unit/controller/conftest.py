@@ -1,13 +1,13 @@
 """Controllers without drivers on a store in memory, and hosts that call them on the loopback."""
 
 import asyncio
-import socket
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from tests.support.ports import free_port
 
 from plait.cluster.files import Paths
 from plait.cluster.pki import certificates
@@ -31,8 +31,7 @@ class Member:
     """A controller that only notes its claims."""
 
     def __init__(self, pool: "Scene", name: str, grace_s: float) -> None:
-        with socket.create_server((HERE, 0)) as one, socket.create_server((HERE, 0)) as two:
-            ports = {"openflow_port": one.getsockname()[1], "ovsdb_port": two.getsockname()[1]}
+        ports = {"openflow_port": free_port(), "ovsdb_port": free_port()}
         self.record = Controller(name=name, address=HERE, authority=pool.authority.fingerprint, **ports)
         self.held: ClaimedHosts = {}
         self.membership = Membership(

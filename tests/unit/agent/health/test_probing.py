@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
+from tests.support.ports import free_port
 
 from plait.agent.health.probing import HealthProbe, ask, open_sockets
 from plait.model.services import Check
@@ -28,15 +29,10 @@ async def found(probe: HealthProbe) -> tuple[Finding, str]:
     return await ask(probe, *open_sockets([probe]))
 
 
-def bound(kind: socket.SocketKind, version: int = 4) -> socket.socket:
+def bound(kind: socket.SocketKind, version: int = 4, port: int = 0) -> socket.socket:
     made = socket.socket(socket.AF_INET6 if version == 6 else socket.AF_INET, kind)
-    made.bind((LOCAL[version], 0))
+    made.bind((LOCAL[version], port))
     return made
-
-
-def free_port(kind: socket.SocketKind, version: int = 4) -> int:
-    with bound(kind, version) as taken:
-        return int(taken.getsockname()[1])
 
 
 @asynccontextmanager
@@ -63,9 +59,8 @@ async def serving(
 
 @both
 async def test_tcp_check_is_good_when_accepted_and_bad_when_refused(version: int) -> None:
-    with bound(socket.SOCK_STREAM, version) as server:
+    with bound(socket.SOCK_STREAM, version, port := free_port()) as server:
         server.listen()
-        port = server.getsockname()[1]
         assert await found(probe(Check.TCP, port, version=version)) == (Finding.GOOD, "")
     finding, reason = await found(probe(Check.TCP, port, version=version))
     at = f"127.0.0.1:{port}" if version == 4 else f"[::1]:{port}"
@@ -121,7 +116,7 @@ async def test_a_web_server_that_never_ends_its_line_is_waited_for_no_longer_tha
 
 @both
 async def test_a_datagram_is_refused_answered_or_neither(version: int) -> None:
-    port = free_port(socket.SOCK_DGRAM, version)
+    port = free_port()
     finding, reason = await found(probe(Check.UDP, port, version=version))
     assert finding is Finding.BAD
     assert reason.endswith("Connection refused")

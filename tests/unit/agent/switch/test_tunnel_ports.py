@@ -3,6 +3,7 @@
 import socket
 
 import pytest
+from tests.support.ports import free_ports
 
 from plait.agent.switch.tunnel_ports import problem
 from plait.model.entities import LiveHost, Transport
@@ -39,11 +40,8 @@ def test_ports_are_held_until_they_are_not_wanted_and_never_taken_from_others(ad
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     held = UdpPorts(address)
     with socket.socket(family, socket.SOCK_DGRAM) as other, socket.socket(family, socket.SOCK_DGRAM) as late:
-        other.bind((address, 0))
-        taken = other.getsockname()[1]
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
-            free = probe.getsockname()[1]
+        taken, free = free_ports(2)
+        other.bind((address, taken))
 
         assert held.hold([taken, free]) == {taken}
         assert in_use([taken, free]) == {taken, free}

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
+from tests.support.ports import free_port
 
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
@@ -48,8 +49,8 @@ async def answer(port: int, line: str, authorization: str = f"Bearer {TOKEN}") -
 
 
 async def test_a_taken_port_is_named_and_served_once_it_is_free() -> None:
-    taken = socket.create_server(("127.0.0.1", 0))
-    port = taken.getsockname()[1]
+    port = free_port()
+    taken = socket.create_server(("127.0.0.1", port))
     async with serving(port) as states:
         assert f"port {port} of 127.0.0.1 can't be opened (Address already in use)" in await states.get()
         taken.close()
