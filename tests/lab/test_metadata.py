@@ -7,7 +7,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from functools import partial
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -45,7 +45,7 @@ def served() -> Iterator[Lab]:
     """Two hosts; on h1 a server plays Nova."""
     with Lab.up(lab_name(), hosts=2) as lab:
         h1 = lab.host("h1")
-        server = netns.inside(h1.namespace, lambda: HTTPServer((h1.address, NOVA_PORT), Nova))
+        server = netns.inside(h1.namespace, lambda: ThreadingHTTPServer((h1.address, NOVA_PORT), Nova))
         threading.Thread(target=server.serve_forever, daemon=True).start()
         lab.start_agents(**options(lab))
         yield lab

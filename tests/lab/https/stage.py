@@ -75,7 +75,8 @@ class Stage:
             self.engines[host].namespaces()[container], lambda: _Server(("::", port), Application)
         )
         if tls is not None:
-            server.socket = tls.wrap_socket(server.socket, server_side=True)
+            # A handshake in `accept` would let one silent client block all others, and the shutdown.
+            server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         server.server_name = container
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()

@@ -1,6 +1,7 @@
 """The options of sites, each with a real Caddy. `make proxies` repeats it with a current one."""
 
 import json
+import socket
 import ssl
 import subprocess
 import sys
@@ -197,7 +198,9 @@ def test_a_backend_may_speak_tls(stage: Stage, tmp_path: Path) -> None:
     )
     with stage.application("app", port=8443):
         stage.wait_for_problem(f"{name} answers 502, because its backends speak no TLS at port 8443")
-    with stage.application("app", port=8443, tls=tls):
+    namespace = stage.engines["h2"].namespaces()["app"]
+    with stage.application("app", port=8443, tls=tls), inside(namespace, socket.socket) as silent:
+        silent.connect(("127.0.0.1", 8443))  # A client that begins no handshake holds up no other.
         assert dict(json.loads(stage.browser.soon(name, stage.h1))["headers"])["Host"] == name
         stage.wait_until_well()
         plait(

@@ -59,7 +59,8 @@ def exhausted_ca(stage: Stage) -> Iterator[None]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(stage.ca.certificate, stage.ca.certificate.with_suffix(".key"))
     with inside(stage.lab.provider.far, lambda: ThreadingTCPServer((FAR_V4, PORT), ExhaustedCa)) as server:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
+        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+        server.daemon_threads = True
         threading.Thread(target=server.serve_forever).start()
         try:
             yield
