@@ -314,7 +314,8 @@ async def _resolve(store: Reader, project: str, text: str) -> list[tuple[str, st
 class NameCache:
     """`ports`, their `containers` and `groups`: names by id. Each is read once, so it outlasts its object.
 
-    Ports of other projects have no name. The provisional name of a new container is read again.
+    Ports of other projects have no name. A new container's port is read again until it has its lasting name.
+    It may be missing at first, because a host stores a port after the container has started.
     """
 
     def __init__(self, store: Reader, project: str) -> None:
@@ -340,9 +341,11 @@ class NameCache:
             self._provisional_since.clear()
         ports = {end.port for each in samples for end in (each.source, each.destination) if end.port}
         ports = {id for id in ports if id not in self.ports or id in self._provisional_since}
-        found = await read_all(self._store, [key for id in ports if (key := names.record_key(Port, id))])
+        wanted = {key: id for id in ports if (key := names.record_key(Port, id))}
+        found = await read_all(self._store, list(wanted))
         records = (decode(Port, item.value) for item in found.values())
         since = {id: self._provisional_since.pop(id, monotonic()) for id in ports}
+        self._provisional_since |= {id: since[id] for key, id in wanted.items() if key not in found}
         self.ports |= dict.fromkeys(ports - self.ports.keys())
         for port in (each for each in records if each.project == self._project):
             self.ports[port.id], self.containers[port.id] = port.name, port.container_name

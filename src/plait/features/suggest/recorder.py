@@ -1,6 +1,7 @@
 """An observation as parts of a recording.
 
 Rule 1: a sample waits a moment, for the drop that may follow it and for the name of a new container.
+Its port may be missing at first, because a host stores a port after the container has started.
 Rule 2: a deleted port stays known for a while, because samples arrive after it has gone.
 Rule 3: a part ends before its waiting samples, so a crash loses nothing of the time that counts as watched.
 """
@@ -21,6 +22,7 @@ from plait.features.suggest.edges import Edge, Kind, Node, is_host_name, members
 from plait.features.suggest.recording import EPHEMERAL, UNSEEN, Connection, Endpoint, Recording
 from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent
+from plait.intent.lookup.names import network_of_port
 from plait.model import domains
 from plait.model.applications import Mode
 from plait.model.codec import decode
@@ -105,8 +107,10 @@ class Recorder:
         self._intent = intent
         self._inquiry = inquiry
         self._ports: dict[str, Port] = {}
+        self._of_other_projects: set[str] = set()
         self._deleted_at: dict[str, float] = {}
         self._waiting: list[tuple[float, Sample]] = []
+        self._lookups: list[tuple[float, str, str]] = []
         self._counted = Counter[str]()
         self._reporting: set[str | None] = set()
         self._has_ports = asyncio.Event()
@@ -134,6 +138,13 @@ class Recorder:
             self._deleted_at[key.rpartition("/")[2]] = time.monotonic()
         elif (port := decode(Port, value)).project == self._intent.project:
             self._ports[port.id] = port
+        else:
+            self._of_other_projects.add(port.id)
+
+    def _awaits_name(self, id: str | None) -> bool:
+        if (port := self._ports.get(id or "")) is not None:
+            return not has_lasting_name(port)
+        return network_of_port(id or "") is not None and id not in self._of_other_projects
 
     async def read(self, following: asyncio.Task[None]) -> None:
         """Read all that a part needs of the store. `following` runs `follow_ports`. Raises StoreError."""
@@ -176,6 +187,7 @@ class Recorder:
         inquiry, now = self._inquiry, time.monotonic()
         for id in [id for id, at in self._deleted_at.items() if now - at > REMEMBERED_S]:
             self._ports.pop(id, None)
+            self._of_other_projects.discard(id)
             del self._deleted_at[id]
         self._reporting.update(inquiry.answering)
         part = Recording(project=self._intent.project, began=self._ended, ended=self._read_at)
@@ -203,7 +215,7 @@ class Recorder:
         self._waiting += ((now, sample) for _, sample in inquiry.samples)
         inquiry.samples.clear()
         self._add_connections(part, now, wait_s=wait_s, naming_s=naming_s)
-        self._add_lookups(part)
+        self._add_lookups(part, now)
         part.connections += self._of_sites()
         if self._waiting:
             part.ended -= now - self._waiting[0][0] + PART_S
@@ -218,16 +230,18 @@ class Recorder:
         waiting, self._waiting = self._waiting, []
         dropped = {_packet(each) for _, each in waiting if each.verdict is Verdict.DROP}
         for at, sample in waiting:
-            ports = [self._ports.get(end.port or "") for end in (sample.source, sample.destination)]
-            is_named = all(each is None or has_lasting_name(each) for each in ports)
+            ids = [end.port or "" for end in (sample.source, sample.destination)]
+            ports = [self._ports.get(id) for id in ids]
+            is_named = not any(map(self._awaits_name, ids))
+            is_from_inside, is_to_inside = (id in self._ports or self._awaits_name(id) for id in ids)
             # The receiver's verdict follows the sender's, unless the receiver is outside.
-            is_final = (sample.cause.direction is Direction.INGRESS) == (ports[1] is not None)
+            is_final = (sample.cause.direction is Direction.INGRESS) == is_to_inside
             if sample.verdict is Verdict.DROP:
                 # A deny rule drops on purpose, and a client outside must not choose its own rules.
-                if not (self._has_drops and ports[0] and _lacks_rule(sample)):
+                if not (self._has_drops and is_from_inside and _lacks_rule(sample)):
                     continue
                 sample, is_final = _as_attempt(sample), True
-            elif not ports[1] and _packet(sample) in dropped:
+            elif not is_to_inside and _packet(sample) in dropped:
                 continue
             if now - at < (wait_s if is_named else naming_s):
                 self._waiting.append((at, sample))
@@ -256,16 +270,17 @@ class Recorder:
                 edge = Edge(node_of(proxy), node_of(running[id]), "tcp", (number, number))
                 yield Connection(edge, 6 if ":" in address_of(site.service) else 4, 0, self._read_at)
 
-    def _add_lookups(self, part: Recording) -> None:
+    def _add_lookups(self, part: Recording, now: float) -> None:
         """A lookup waits for its container's name. A device's are a person's browsing, and are left out."""
-        lookups, self._inquiry.lookups = self._inquiry.lookups, []
-        for id, name in lookups:
-            if (port := self._ports.get(id)) is None or port.is_of_device:
-                continue
-            if has_lasting_name(port):
+        lookups = [*self._lookups, *((now, id, name) for id, name in self._inquiry.lookups)]
+        self._lookups, self._inquiry.lookups = [], []
+        for at, id, name in lookups:
+            port = self._ports.get(id)
+            if self._awaits_name(id):
+                if port is not None or now - at < REMEMBERED_S:
+                    self._lookups.append((at, id, name))
+            elif port is not None and not port.is_of_device:
                 part.lookups.append((node_of(port), name))
-            else:
-                self._inquiry.lookups.append((id, name))
         part.allowed_lookups = {group.name: group.lookups for group in self._groups if group.lookups}
 
     def _as_filtered(self, sample: Sample, receiver: Port | None) -> Sample:

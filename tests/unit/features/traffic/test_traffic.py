@@ -16,6 +16,9 @@ from plait.features.observe import inquiry
 from plait.features.observe.inquiry import NameCache
 from plait.features.traffic.annotator import Annotator
 from plait.intent import Intent, PortSpec
+from plait.model.codec import encode
+from plait.store import keys
+from plait.store.api import Delete, Put
 from plait.store.open import open_store
 from plait.tasks import closed_after
 
@@ -146,6 +149,22 @@ async def test_the_first_flow_of_a_container_waits_for_its_name_for_a_while(monk
     await intent.ports.set(port.id, name="shop-web-1", workload="shop/web")
     await names.read([sample])
     assert (names.awaits_name(sample), names.ports[port.id]) == (False, "shop-web-1")
+
+
+async def test_a_port_that_its_host_stores_after_the_first_flow_gets_its_name(monkeypatch):
+    monkeypatch.setattr(inquiry, "NAMING_S", 600)
+    intent = await project({"networks": {"net": {"subnets": ["10.0.0.0/24"]}}})
+    port = await intent.ports.create(PortSpec(network="net", name="web"))
+    sample = (await Reporter(intent.store, "default").read()).sample("allow web 192.0.2.1 tcp 80 no_group")
+    key = keys.port(port.network, port.id)
+    await intent.store.commit([], [Delete(key)])
+    await (names := NameCache(intent.store, "default")).read([sample])
+    await (foreign := NameCache(intent.store, "other")).read([sample])
+    assert names.awaits_name(sample)
+    await intent.store.commit([], [Put(key, encode(port))])
+    for cache, name in ((names, "web"), (foreign, None)):
+        await cache.read([sample])
+        assert (cache.awaits_name(sample), cache.ports[port.id]) == (False, name)
 
 
 async def test_each_deleted_port_causes_one_read_of_the_directory(monkeypatch):
