@@ -20,7 +20,15 @@ from typing import Any, NamedTuple
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.health.probing import CheckedBackend, HealthProbe, ProbeResult, ask, checked_at, open_sockets
+from plait.agent.health.probing import (
+    CheckedBackend,
+    HealthProbe,
+    ProbeResult,
+    ask,
+    checked_at,
+    open_sockets,
+    prevails,
+)
 from plait.agent.part import Part
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.report.own_records import OwnRecords
@@ -130,7 +138,9 @@ class HealthChecks(Part):
     def _watch_backend(self, checked: CheckedBackend) -> None:
         before = self._watched.get(checked.id)
         if before is not None and before.checked.check == checked.check:
-            before.checked = checked
+            was_shared, before.checked = before.checked.is_shared, checked
+            if was_shared != checked.is_shared and before.course.is_alive is not None:
+                self._set_verdict(checked, before.course)
             return
         stored = self._engine.view.get(BackendHealth, checked.id)
         course = Course(
@@ -210,6 +220,8 @@ class HealthChecks(Part):
         is_current = self._watched.get(checked.id) is watched and watched.checked == checked
         if watched.course.end(self._clock(), finding, reason) and is_current:
             self._set_verdict(checked, watched.course)
+        elif is_current:
+            self._verdicts.correct(checked.id)
 
     def _set_verdict(self, checked: CheckedBackend, course: Course) -> None:
         assert course.is_alive is not None
@@ -220,7 +232,8 @@ class HealthChecks(Part):
                 host=self._engine.view.host,
                 is_alive=course.is_alive,
                 reason=course.reason,
-            )
+            ),
+            is_shared=checked.is_shared,
         )
 
     def _path_identity(self) -> tuple[object, int]:
@@ -260,6 +273,7 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
     reaches other hosts with the endpoint. Any other verdict waits for the store.
 
     If a port has moved, its new host checks it: the move changed the binding, on which our commit depends.
+    A verdict of a shared check never replaces that of a host which prevails, or the two would take turns.
     """
 
     WHAT = "health of backends"
@@ -270,11 +284,13 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
         self._replica.watchers.append(self._replica_changed)
         self._engine = engine
         self._verdicts: dict[str, BackendHealth] = {}
+        self._shared: set[str] = set()
         engine.on_dirty(self._on_dirty, endpoints=False)
 
-    def put(self, health: BackendHealth) -> None:
-        """Set a backend's verdict."""
+    def put(self, health: BackendHealth, *, is_shared: bool = False) -> None:
+        """Set a backend's verdict. `is_shared`: see `CheckedBackend`."""
         self._verdicts[health.id] = health
+        (self._shared.add if is_shared else self._shared.discard)(health.id)
         self.set(health.id, health)
         key, replica = self._depends_on(health.id).health, self._replica
         if (
@@ -284,9 +300,19 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
         ):
             replica.change({key: health})
 
+    def correct(self, id: str) -> None:
+        """Write a verdict again if the view has another one.
+
+        Each check calls this, because the view shows no change if a write and its undoing arrive together.
+        """
+        health = self._verdicts.get(id)
+        if health is not None and self._engine.view.get(BackendHealth, id) != health:
+            self.put(health, is_shared=id in self._shared)
+
     def remove(self, id: str) -> None:
         """Remove a backend's verdict, because it is removed or not checked any more."""
         self._verdicts.pop(id, None)
+        self._shared.discard(id)
         self.set(id, None)
         if (key := self._depends_on(id).health) in self._replica.pending:
             self._replica.settle({key: self._replica.pending[key]})
@@ -306,10 +332,8 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for kind, id in dirty:
-            if kind == "backend health" and id in self._verdicts:
-                health = self._verdicts[id]
-                if self._engine.view.get(BackendHealth, id) != health:
-                    self.put(health)
+            if kind == "backend health":
+                self.correct(id)
 
     def _depends_on(self, id: str) -> "_Keys":
         return _Keys.of(id, self._engine.view.host)
@@ -321,6 +345,8 @@ class BackendVerdicts(OwnRecords[BackendHealth]):
             verdict_keys.bound in found or _is_address(found[verdict_keys.backend])
         )
         if record is not None:
+            if id in self._shared and prevails(Lens(self._engine.view), stored):
+                return None
             return Put(verdict_keys.health, codec.encode(record)) if is_ours and stored != record else None
         is_by_us = stored is not None and stored.host == self._engine.view.host
         is_left = is_ours or verdict_keys.backend not in found

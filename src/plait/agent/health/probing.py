@@ -18,12 +18,11 @@ import msgspec
 
 from plait.apps.address_backends import checked_holder
 from plait.apps.address_checks import path_to
-from plait.apps.balance import health_of_address
 from plait.apps.host_services import aliases
 from plait.flows.alias import check_source, outside_alias
 from plait.flows.matches import version_of
 from plait.model.host_address import checked_from
-from plait.model.services import Backend, BackendCheck, Check, HealthCheck, Service
+from plait.model.services import Backend, BackendCheck, BackendHealth, Check, HealthCheck, Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.net.host_services import INNER
@@ -162,7 +161,7 @@ class CheckedBackend(msgspec.Struct, frozen=True):
 
     It is healthy only if all these checks pass, because it gets clients of each family. Without `probes` it
     can't be checked now, because its port is not plugged in. `port` is `Backend.key`; `owners` have the flows
-    of its checks.
+    of its checks. `is_shared`: other hosts could check it, too, and one of them `prevails`.
     """
 
     service: str
@@ -170,6 +169,7 @@ class CheckedBackend(msgspec.Struct, frozen=True):
     check: HealthCheck
     probes: tuple[HealthProbe, ...]
     owners: tuple[Key, ...] = ()
+    is_shared: bool = False
 
     @property
     def id(self) -> str:
@@ -195,7 +195,10 @@ def _checked_backend(lens: Lens, backend: Backend) -> CheckedBackend | None:
         return None
     addresses = backend.checked_addresses(service) if lens.host_services() is not None else ()
     paths = [path for address in addresses if (path := _path_to(lens, service, backend, address)) is not None]
-    if backend.port is None and not (paths and _is_ours(lens, backend, paths, addresses)):
+    is_shared = backend.port is None and (len(paths) < len(addresses) or any(p.is_shared for p in paths))
+    if backend.port is None and not paths:
+        return None
+    if is_shared and prevails(lens, lens.backend_health(service.id, backend.key)):
         return None
     statuses = check.statuses if isinstance(check, BackendCheck) else ()
     probes = (
@@ -215,7 +218,7 @@ def _checked_backend(lens: Lens, backend: Backend) -> CheckedBackend | None:
         Key("backends of port", backend.at),
         *(Key("station", path.port) for path in paths if path.port),
     )
-    return CheckedBackend(service.id, backend.key, check, tuple(probes), owners)
+    return CheckedBackend(service.id, backend.key, check, tuple(probes), owners, is_shared)
 
 
 class _Path(NamedTuple):
@@ -244,9 +247,8 @@ def _path_to(lens: Lens, service: Service, backend: Backend, address: str) -> _P
     )
 
 
-def _is_ours(lens: Lens, backend: Backend, paths: Sequence[_Path], addresses: Sequence[str]) -> bool:
-    """Whether this host checks a backend by address: of several that could, the first by name does."""
-    if len(paths) == len(addresses) and not any(path.is_shared for path in paths):
-        return True
-    health = health_of_address(lens, backend)
-    return health is None or health.host >= lens.here_is() or lens.is_unattended(health.host)
+def prevails(lens: Lens, health: BackendHealth | None) -> bool:
+    """Whether this host leaves a shared check to a verdict's host: the first by name whose agent runs."""
+    if health is None or health.host >= lens.here_is():
+        return False
+    return lens.host(health.host) is not None and not lens.is_unattended(health.host)

@@ -3,15 +3,20 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import msgspec
+import pytest
 from tests.support.stores import FaultyStore
 
 from plait.agent.engine import Engine
-from plait.agent.health.checks import BackendVerdicts
+from plait.agent.health.checks import BackendVerdicts, HealthChecks
+from plait.agent.health.probing import CheckedBackend, HealthProbe
 from plait.model import codec
-from plait.model.services import BackendHealth
+from plait.model.entities import LiveHost
+from plait.model.services import BackendHealth, Check, HealthCheck
 from plait.model.view.records import Change
+from plait.protocols.health import Finding
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Committed, Compare, Conflict, Delete, Put, Write
 from plait.store.memory import MemoryStore
@@ -168,6 +173,48 @@ async def test_verdict_is_written_again_when_it_was_changed_removed_or_lost() ->
             world.engine.change([Change(BackendHealth, "s/p", seen)])
             await world.until(DEAD)
             world.engine.change([Change(BackendHealth, "s/p", DEAD)])
+
+
+@pytest.mark.parametrize(
+    ("host", "agent", "is_shared", "stays"),
+    [
+        ("h0", "runs", True, True),
+        ("h0", "runs", False, False),
+        ("h0", "is down", True, False),
+        ("h0", None, True, False),
+        ("h2", "runs", True, False),
+    ],
+)
+async def test_a_shared_check_leaves_the_verdict_of_an_earlier_host(host, agent, is_shared, stays) -> None:
+    world, theirs = World(), msgspec.structs.replace(THEIRS, host=host)
+    if agent:
+        live = LiveHost(name=host, vtep="192.0.2.1", is_unattended=agent == "is down")
+        world.engine.change([Change(LiveHost, host, live)])
+    async with world.running():
+        world.store.before = [Put(KEY, codec.encode(theirs))]
+        world.verdicts.put(DEAD, is_shared=is_shared)
+        await world.idle()
+        world.engine.change([Change(BackendHealth, "s/p", theirs)])
+        await world.idle()
+        assert await world.stands() == (theirs if stays else DEAD)
+
+
+async def test_the_next_check_restores_a_verdict_whose_loss_the_view_did_not_show() -> None:
+    async def good():
+        return Finding.GOOD, ""
+
+    world = World()
+    checks = HealthChecks(world.engine, world.store, Mock(), switch=Mock(), replica=None)
+    world.verdicts = checks._verdicts
+    checks.allow_writes(True)
+    probe = HealthProbe(Check.TCP, "100.64.0.2", "100.64.0.1", "10.0.0.2", 80, "", 1)
+    checks._watch_backend(CheckedBackend("s", "p", HealthCheck(Check.TCP), (probe,)))
+    async with world.running():
+        for _ in range(2):
+            await world.memory.commit([], [Delete(KEY)])
+            await checks._check_backend(checks._watched["s/p"], [good()], checks._path_identity())
+            await world.idle()
+            assert await world.stands() == ALIVE
 
 
 async def test_an_agent_that_does_not_speak_for_its_host_writes_nothing_until_it_does() -> None:
