@@ -57,7 +57,8 @@ class Outage:
         """Whether the replica on a host's disk equals the store, which it follows with a delay."""
         saved, _ = replay((host.directory / "state/replica").read_bytes())
         records = ReplicaRecords(host.name, Mock(load=lambda: saved))
-        prefixes = sorted(records.reachable(scope.of_host(host.name)))
+        kept = records.notes("roots", tuple[str, ...]).values()  # Such as the placements of applications.
+        prefixes = sorted(records.reachable(scope.of_host(host.name).union(*kept)))
         snapshots = self._run(lambda intent: intent.store.snapshots(prefixes))
         return all(
             records.stored.get(prefix) == {key: item.value for key, item in snapshot.items.items()}
