@@ -72,7 +72,6 @@ async def test_samples_and_lookups_wait_for_a_port_that_its_host_stores_late(lat
 
     async def next_part(naming_s):
         following = asyncio.create_task(watching.follow_ports())
-        await asyncio.sleep(0.05)
         await watching.read(following)
         following.cancel()
         return watching.part(wait_s=0, naming_s=naming_s)
