@@ -158,7 +158,7 @@ async def test_a_tunnel_that_the_switch_can_not_have_is_a_problem(switch: Any, v
     await vswitch.make_tunnels(TUNNELS)
     assert vswitch.tunnel_problems() == {}
     switch.vsctl("del-port", "br-tun", "rival")
-    # ovs-vswitchd frees a removed tunnel only after it has added the ports that it learned of with it.
+    # ovs-vswitchd frees a removed tunnel in its next pass. Until then it refuses an equal one.
     wait_for(lambda: "vxlan_sys_7948" not in switch.appctl("dpctl/show"), "the rival's end")
     await vswitch.make_tunnels([*TUNNELS, TunnelPort(other, "192.0.2.1")])
     assert (vswitch.tunnel_problems(), vswitch.tunnel_ofports()[other]) == ({}, 65011)
