@@ -38,6 +38,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "ci: needs no lab, but is too costly for `make test`")
     config.addinivalue_line("markers", "slow: runs only by name, or with `--slow` as in `make test-all`")
     config.addinivalue_line("markers", "flaky: is retried once; set by `tests.support.tiers.flaky`")
 
