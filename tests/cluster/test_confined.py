@@ -21,8 +21,8 @@ from plait.cluster.admission.join_protocol import (
 from plait.cluster.confinement import confining, upkeep
 from plait.cluster.confinement.forwarding import for_member
 from plait.cluster.files import Files
-from plait.compose.grants import of_labels
 from plait.diagnose.status import overview
+from plait.docker.compose.grants import of_labels
 from plait.features.https.label import LABEL
 from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.frontends.engines import labels, serving

@@ -21,10 +21,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from plait.frontends.docker.protocol import GENERIC, MAC, PUBLISHED
-from plait.frontends.http import HttpError
+from plait.docker.driver.protocol import GENERIC, MAC, PUBLISHED
 from plait.net.host_links import HostLinks
 from plait.net.links import LinkUnusable
+from plait.net.unix_http import HttpError
 
 
 class Refused(Exception):

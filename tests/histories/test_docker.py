@@ -20,8 +20,8 @@ from plait.agent.feeds.intent import IntentFeed
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.replica.own_ports import OwnPorts
+from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.plugin import DockerPlugin
 from plait.intent import Intent, audit, egress
 from plait.intent.closing import closed_group
 from plait.model.entities import Port, PortState, PortStatus

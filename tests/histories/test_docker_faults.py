@@ -9,7 +9,7 @@ from tests.histories.test_containers import Disk, Link
 from tests.histories.test_docker import VERSIONS, docker_host
 from tests.histories.test_stores import rush
 
-from plait.frontends.docker.adoption.keeper import AdoptedNetworks
+from plait.docker.adoption.keeper import AdoptedNetworks
 from plait.net.links import LinkUnusable
 
 

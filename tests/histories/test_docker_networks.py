@@ -11,14 +11,14 @@ from tests.histories.test_containers import Disk, Link
 from tests.histories.test_docker import Host, docker_host
 from tests.histories.test_stores import rush
 from tests.support.tiers import sized
-from tests.unit.frontends.test_docker_networks import Cluster
-from tests.unit.frontends.test_docker_routing import leads_to
+from tests.unit.docker.test_networks import Cluster
+from tests.unit.docker.test_routing import leads_to
 
 from plait.agent.engine import Engine
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.replica.own_ports import OwnPorts
-from plait.frontends.docker.networks import DockerNetworks
+from plait.docker.driver.networks import DockerNetworks
 from plait.intent import audit, egress
 from plait.store.api import StoreUnavailable
 

@@ -62,7 +62,7 @@ def test_the_agent_wakes_seldom_in_a_quiet_minute(cluster):
 
 def test_the_agent_has_imported_no_unused_feature(cluster):
     modules = re.findall(r"^import '(\S+)' #", cluster[0].host("h1").agent_log.read_text(), re.MULTILINE)
-    assert "plait.frontends.docker.plugin" in modules
+    assert "plait.docker.driver.plugin" in modules
     assert unused_among(modules) == []
 
 

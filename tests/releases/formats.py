@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 from tests.releases import readings
 from tests.releases.inputs import write_files
+from tests.releases.readings import MovedProject, find_folder
 
 from plait.agent import state_cache
 from plait.agent import state_cache_journal as journal
@@ -28,12 +29,10 @@ from plait.agent.api import without_store
 from plait.agent.replica.records import ReplicaRecords
 from plait.cluster import options
 from plait.cluster.files import Files
-from plait.compose.folder import find_folder
 from plait.diagnose.bundle import archive
 from plait.features.encryption import membership
 from plait.features.https import settings as proxy
 from plait.features.suggest import recording
-from plait.frontends.docker.moved import MovedProject
 from plait.frontends.engines.containers import Container
 from plait.manifest.text import reading as manifest
 from plait.model import codec
@@ -439,7 +438,7 @@ FORMATS = (
     ),
     Format(
         "moved folder",
-        "compose.folder",
+        "docker.compose.folder",
         _write_override,
         _read_override,
         _replacing(b"# Format: 1", b"# Format: 2"),

@@ -19,9 +19,7 @@ from tests.releases import inputs
 
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
-from plait.compose.folder import find_folder
 from plait.features.https import label as http_label
-from plait.frontends.docker.moved import MovedProject
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import Container
 from plait.model.docker import DockerNetwork
@@ -34,6 +32,13 @@ try:
     from plait.cluster.recovery import recovery_plan, standby
 except ImportError:  # A release whose `cluster` has no subfolders.
     from plait.cluster import recovery_plan, standby, tokens
+
+try:
+    from plait.docker.compose.folder import find_folder
+    from plait.docker.containers.placement import MovedProject
+except ImportError:  # A release without the package `docker`.
+    from plait.compose.folder import find_folder
+    from plait.frontends.docker.moved import MovedProject
 
 
 def unpacked(file: Path, scratch: Path) -> Path:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from plait.frontends.docker.traefik.options import ROOT, Named, Numbered, Option, Section, Value
+from plait.docker.traefik.options import ROOT, Named, Numbered, Option, Section, Value
 
 TRAEFIK = shutil.which("traefik") or shutil.which("traefik", path=Path(sys.prefix, "traefik/bin"))
 needs_traefik = pytest.mark.skipif(TRAEFIK is None, reason="Traefik is not installed: see `make proxies`")

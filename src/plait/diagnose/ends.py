@@ -4,7 +4,7 @@ Rule 1: two containers talk in the networks that they share, or else in those th
 packets leave a container by its network with egress.
 Rule 2: where several pairs remain, a connection passes if it does between any, and notes name the others.
 Rule 3: an alias that several networks of a container of Docker's have leads into the one that DNS searches
-first (`frontends/docker/dns_servers.py`).
+first (`docker/containers/dns_servers.py`).
 """
 
 from collections import Counter, defaultdict

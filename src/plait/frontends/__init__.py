@@ -4,9 +4,7 @@
     plugging        the same for any program, by the agent's socket
     host_networks   the host itself in networks, so that its own programs reach the endpoints there
     cni/            podman, containerd, Kubernetes
-    docker/         Docker
     connectivity/   endpoints and checks of `plait connectivity-test`
-    http            HTTP by unix sockets, which engines use
 
 A frontend creates a port, waits until it is up, and answers. The ports of containers are facts of the host,
 which the store learns afterwards (`agent/replica`). Those of virtual machines and pods are intent.

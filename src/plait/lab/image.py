@@ -4,7 +4,7 @@ import io
 import tarfile
 from pathlib import Path
 
-from plait.frontends.docker.package import busybox
+from plait.docker.driver.package import busybox
 
 IMAGE = "lab"
 PAGE = b"it works"

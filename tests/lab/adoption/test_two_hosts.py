@@ -13,14 +13,14 @@ pytestmark = pytest.mark.slow
 
 _LOOPBACK = "com.docker.network.bridge.host_binding_ipv4"
 _PROVIDE = """
-from plait import adoption
+from plait.docker.adoption import adopting
 from plait.cli.session import Session
 from plait.model.docker import NetworkDefinition
 
 session = Session()
 network = NetworkDefinition(name="shop_default", labels={"com.docker.compose.project": "shop"})
-plan = session.run(lambda to: adoption.plan_project(session.agent_socket, to.store, "shop", [network]))
-session.wait(adoption.carry_out(session.agent_socket, plan, say=print))
+plan = session.run(lambda to: adopting.plan_project(session.agent_socket, to.store, "shop", [network]))
+session.wait(adopting.carry_out(session.agent_socket, plan, say=print))
 """
 
 

@@ -11,7 +11,7 @@ from tests.lab.docker.containers import address, problems, says, start
 from tests.lab.docker.outage import needs_store
 from tests.support import power
 
-from plait.frontends.docker.protocol import GENERIC, MAC
+from plait.docker.driver.protocol import GENERIC, MAC
 from plait.intent.closing import closed_group
 from plait.lab.engine import WITHOUT_BRIDGE, ask, start_engines
 from plait.lab.errors import CommandError

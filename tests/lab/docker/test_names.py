@@ -7,7 +7,7 @@ from tests.lab.docker.conftest import Engines, MakeNetwork, create_network
 from tests.lab.docker.containers import address, says, start
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 
-from plait.frontends.docker.dns_servers import COMPONENT
+from plait.docker.containers.dns_servers import COMPONENT
 from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab

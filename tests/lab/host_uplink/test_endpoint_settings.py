@@ -4,7 +4,7 @@ import pytest
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, page, problems
 
-from plait.frontends.docker.protocol import INTERFACE_NAME
+from plait.docker.driver.protocol import INTERFACE_NAME
 from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab

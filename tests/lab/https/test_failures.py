@@ -8,11 +8,11 @@ from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.servers import is_free, serving
 from tests.lab.https.stage import Stage
 
-from plait.frontends.http import listen, whole
 from plait.lab import netns
 from plait.lab.image import PAGE
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
+from plait.net.unix_http import listen, whole
 
 pytestmark = pytest.mark.slow
 

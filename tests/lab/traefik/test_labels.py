@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from tests.support.traefik import RIGHT, TRAEFIK, all_labels, definitions, needs_traefik, random_labels
 
-from plait.frontends.docker.traefik.routes import Server, configuration
+from plait.docker.traefik.routes import Server, configuration
 from plait.lab.waiting import wait_until
 from plait.model.traefik import TraefikLabels
 from plait.net.namespaces import inside, output

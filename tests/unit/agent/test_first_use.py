@@ -42,7 +42,7 @@ print("used", VERSION, plait.second.VERSION)
 
 def test_a_default_agent_imports_no_unused_feature(tmp_path: Path) -> None:
     modules = subprocess.check_output([sys.executable, "-c", DEFAULT_AGENT, tmp_path], text=True).split()
-    assert "plait.frontends.docker.plugin" in modules
+    assert "plait.docker.driver.plugin" in modules
     assert unused_among(modules) == []
 
 

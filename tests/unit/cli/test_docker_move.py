@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.compose.client import Compose, Config, Network, Service, find_compose
-from plait.compose.folder import ProjectFolder, Texts, find_folder
-from plait.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
-from plait.compose.override import host_lines
+from plait.docker.compose.client import Compose, Config, Network, Service, find_compose
+from plait.docker.compose.folder import ProjectFolder, Texts, find_folder
+from plait.docker.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
+from plait.docker.compose.override import host_lines
 from plait.intent import Intent
 from plait.lab.engine import COMPOSE
 from plait.model.checks import Invalid

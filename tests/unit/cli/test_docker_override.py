@@ -11,9 +11,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
-from plait.compose.files import ComposeSources, interpolated, with_env_file
-from plait.compose.override import override_of, plait_name
-from plait.compose.project import read
+from plait.docker.compose.files import ComposeSources, interpolated, with_env_file
+from plait.docker.compose.override import override_of, plait_name
+from plait.docker.compose.project import read
 from plait.model import checks
 from plait.model.checks import Invalid
 

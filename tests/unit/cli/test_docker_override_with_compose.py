@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from tests.support.tiers import sized
 
-from plait.compose.override import plait_name
+from plait.docker.compose.override import plait_name
 from plait.lab.engine import COMPOSE
 
 from .test_docker_override import ONE, SHOP

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 from tests.unit.cluster.test_trust import CONFINED
 
-from plait.compose import grants
-from plait.compose.client import Config, Service
+from plait.docker.compose import grants
+from plait.docker.compose.client import Config, Service
 from plait.intent import Intent, NotFound
 from plait.model.applications import Application, ApplicationService
 from plait.model.checks import Invalid

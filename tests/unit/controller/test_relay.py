@@ -13,9 +13,9 @@ import pytest
 
 from plait.controller.docker.channel import Channel
 from plait.controller.docker.relay import HostSide, Relay
-from plait.frontends.http import HttpError, serving
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
+from plait.net.unix_http import HttpError, serving
 
 
 @asynccontextmanager

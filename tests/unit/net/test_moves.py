@@ -3,10 +3,11 @@
 import pytest
 from tests.unit.net.test_firewall import iptables, nft
 
-from plait.adoption import Plan, Step, firewall
-from plait.adoption.facts import Server
-from plait.frontends.docker.adoption.engine import PresentNetwork
-from plait.frontends.docker.adoption.records import Adoption
+from plait.docker.adoption import firewall
+from plait.docker.adoption.engine import PresentNetwork
+from plait.docker.adoption.facts import Server
+from plait.docker.adoption.plan import Plan, Step
+from plait.docker.adoption.records import Adoption
 from plait.model.docker import AddressPool, NetworkDefinition
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed

@@ -10,7 +10,7 @@ from plait.cli.session import Session
 from plait.operations.results import Columns, tabulated
 
 if TYPE_CHECKING:
-    from plait.adoption import Plan
+    from plait.docker.adoption.plan import Plan
 
 _COLUMNS = ("name", "action", "network", "subnets", "containers")
 
@@ -60,7 +60,7 @@ def adopt(
     A network stays adopted until --undo: the agent creates it again if it is removed. After an interruption,
     run the command again, with or without --undo.
     """
-    from plait import adoption
+    from plait.docker.adoption import adopting
     from plait.model.checks import Invalid
 
     if session.project_option:
@@ -72,13 +72,13 @@ def adopt(
     if undo and (docker_gateway or allows_egress):
         raise click.UsageError("--undo takes neither --docker-gateway nor --allow-egress: leave them out")
     flags = {"renumber": renumber, "docker_gateway": docker_gateway, "allows_egress": allows_egress}
-    socket, chosen = session.agent_socket, adoption.Selection(networks, project_name, excepted)
+    socket, chosen = session.agent_socket, adopting.Selection(networks, project_name, excepted)
     if undo:
-        plan = session.wait(adoption.plan_undo(socket, chosen))
+        plan = session.wait(adopting.plan_undo(socket, chosen))
     elif host is None:
-        plan = session.run(lambda to: adoption.plan_adoption(socket, to.store, chosen, **flags))
+        plan = session.run(lambda to: adopting.plan_adoption(socket, to.store, chosen, **flags))
     else:
-        plan = session.run(lambda to: adoption.plan_join(socket, to.store, host, chosen, **flags))
+        plan = session.run(lambda to: adopting.plan_join(socket, to.store, host, chosen, **flags))
     needs_uplink = not docker_gateway and not all(step.adoption.wanted.is_internal for step in plan.steps)
     if needs_uplink and not plan.has_host_uplink:
         problem = "containers would lose their egress and their published ports"
@@ -92,7 +92,7 @@ def adopt(
         raise Invalid(problem, "remove them, or leave their networks out by --except")
     plan.check()
     if not is_dry:
-        session.wait(adoption.carry_out(socket, plan, say=remark))
+        session.wait(adopting.carry_out(socket, plan, say=remark))
     session.send(tabulated(_rows(plan), Columns(_COLUMNS)))
 
 

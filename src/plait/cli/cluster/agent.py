@@ -88,9 +88,9 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
 
 def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":
     """Return what is built on the agent: features, frontends, and the doctor's checks."""
+    from plait.cli.cluster.frontends import frontends
     from plait.doctor import member
     from plait.features.wiring import EXTENSIONS
-    from plait.frontends.all import frontends
 
     extensions: list[Extension] = [*EXTENSIONS, lambda driver: frontends(driver.site), member.parts]
     if config.self_checks:

@@ -125,9 +125,9 @@ def move(
     containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
     compose.plait.yaml, with which Compose leaves the services of other hosts out.
     """
-    from plait.compose.folder import find_folder
-    from plait.compose.moving import Mover
-    from plait.compose.placing import Choice
+    from plait.docker.compose.folder import find_folder
+    from plait.docker.compose.moving import Mover
+    from plait.docker.compose.placing import Choice
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
@@ -182,9 +182,9 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     Hosts that run the project with this file share its networks. The comment at its top has the command that
     uses it. 'plait docker move' does the whole move instead.
     """
-    from plait.compose.files import STANDARD_INPUT, find
-    from plait.compose.override import override_of
-    from plait.compose.project import read
+    from plait.docker.compose.files import STANDARD_INPUT, find
+    from plait.docker.compose.override import override_of
+    from plait.docker.compose.project import read
 
     sources = find(files, env_files, os.environ)
     project = read(sources, project_name)
@@ -215,7 +215,7 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
 )
 def plugin(session: Session, folder: Path, agent: Path) -> None:
     """Build the plugin that a swarm's hosts need in a new FOLDER, without a registry or network access."""
-    from plait.frontends.docker.package import write_package
+    from plait.docker.driver.package import write_package
 
     write_package(folder, agent)
     left = f"on every host: docker plugin create plait {folder} && docker plugin enable plait"

@@ -1,6 +1,6 @@
 """Docker on a host without an agent: the agent's frontend runs in the controller, and a relay on the host.
 
-    Docker --plugin calls--> relay.py --TLS--> remote_docker.py --> frontends/docker --> store
+    Docker --plugin calls--> relay.py --TLS--> remote_docker.py --> docker --> store
     Docker, links <--------- relay.py <------- remote_docker.py <-- questions, veths
 
 channel.py  calls in both directions on the relay's connection

@@ -14,9 +14,9 @@ from typing import Any, TypeVar, get_type_hints
 
 import msgspec
 
-from plait.frontends.http import MAX_BODY_BYTES, HttpError
 from plait.net.links import LinkUnusable
 from plait.net.stream import cut
+from plait.net.unix_http import MAX_BODY_BYTES, HttpError
 
 T = TypeVar("T")
 Handlers = Mapping[str, Callable[..., Awaitable[object]]]

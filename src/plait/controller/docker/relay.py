@@ -18,10 +18,9 @@ from pathlib import Path
 import structlog
 
 from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
-from plait.frontends.docker import protocol
-from plait.frontends.docker.activation import EngineSocket
-from plait.frontends.docker.protocol import MEDIA_TYPE
-from plait.frontends.http import HttpError, serving
+from plait.docker.driver import protocol
+from plait.docker.driver.protocol import MEDIA_TYPE
+from plait.net.docker.activation import EngineSocket
 from plait.net.host_links import HostLinks
 from plait.net.http_server import HttpResponse
 from plait.net.isolation import seal
@@ -29,6 +28,7 @@ from plait.net.links import LinkUnusable, Reached
 from plait.net.notify import Notifier
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
+from plait.net.unix_http import HttpError, serving
 from plait.retry import Reconnect
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
@@ -48,7 +48,7 @@ _REQUEST = re.compile(
     r"GET /(containers/(\w+/)?json|networks(/\w+)?|swarm|services|events)(\?[\w=%.]+)?"
     r"|POST /containers/\w+/start"
 )
-"""The requests of `frontends/docker/engine.py`."""
+"""The requests of `docker/engine.py`."""
 
 
 class Relay:

@@ -12,8 +12,8 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.controller.docker.channel import Channel
 from plait.controller.listener import HostConnections
+from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
-from plait.frontends.docker.plugin import DockerPlugin
 from plait.model.messages import Message
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached

@@ -18,8 +18,8 @@ import structlog
 from msgspec import DecodeError
 
 from plait.agent.faults import Faults
-from plait.frontends.http import HttpError
 from plait.model.faults import Fault
+from plait.net.unix_http import HttpError
 from plait.retry import Retry
 from plait.store.api import StoreError
 from plait.tasks import wait_at_most

@@ -37,7 +37,7 @@ async def read_grants(store: Store, project: str, **given: Sequence[str]) -> lis
     """Return the grant of the options, if there is one. Raises UsageError, IntentError, Invalid."""
     from plait.cluster.confinement.commit import SITE_RULES
     from plait.cluster.confinement.confining import checked
-    from plait.compose.grants import of_labels
+    from plait.docker.compose.grants import of_labels
 
     if not given["network"]:
         for option in filter(given.get, _OPTIONS):

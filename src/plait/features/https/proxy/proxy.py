@@ -35,7 +35,6 @@ from plait.features.https.records import ROUTE
 from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of
 from plait.features.https.syntax import DEVICES, split_name
 from plait.frontends.attachments import REFUSALS, Attachments
-from plait.frontends.http import HttpError
 from plait.intent import IntentError
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
@@ -48,6 +47,7 @@ from plait.model.view.records import Key
 from plait.net import namespaces
 from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end
+from plait.net.unix_http import HttpError
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.follow import follow

@@ -1,0 +1,11 @@
+"""Plait for Docker. CONTRIBUTING.md has a reading path through `docker run`, an adoption and a move.
+
+driver/      answers Docker's calls for networks, addresses and endpoints
+containers/  follows Docker's containers, whose names and labels take effect
+adoption/    replaces Docker's bridges under running containers, and restores them
+compose/     moves the services of a Compose project between hosts
+traefik/     gives Traefik the routes of all hosts
+legacy/      the parts that only projects of earlier versions need
+
+`frontends/engines` has the parts that podman shares.
+"""

@@ -1,0 +1,19 @@
+"""`plait docker adopt` replaces Docker's bridges under running containers. See docs/design/adoption.md.
+
+The command plans, and changes nothing:
+
+adopting     reads the facts, plans, and hands the steps to the agent
+facts        the state of this host and of the cluster
+planner      the steps for a selection of networks
+plan         steps, obstacles and warnings
+checks       settings that a replacement would lose
+firewall     rules that would decide differently
+shown_ports  containers that depend on the ports in `docker ps`
+confined     the limits of a confined host
+
+The agent takes the steps:
+
+records      the networks that Docker is to have
+keeper       answers the command, and keeps Docker equal to the records
+swap         replaces one network under its containers
+"""

@@ -1,0 +1,108 @@
+"""Plans that replace Docker's bridges by Plait's networks under running containers, and back.
+
+    plan = await plan_adoption(agent_socket, store, Selection(project="shop"))
+    print(*plan.warnings)
+    await carry_out(agent_socket, plan, say=print)
+
+Planning changes nothing, and the host's agent carries a plan out (`keeper.py`). All functions
+raise Invalid and StoreError. docs/design/adoption.md has the reasons.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+
+import msgspec
+
+from plait.docker.adoption import confined, firewall
+from plait.docker.adoption.facts import Selection, ask_agent, host_state, read_cluster, read_server
+from plait.docker.adoption.plan import Plan, Step
+from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.records import Adoption
+from plait.model.docker import NetworkDefinition, plait_name
+from plait.store.api import Store
+
+__all__ = [
+    "Plan",
+    "Selection",
+    "Step",
+    "adopted",
+    "carry_out",
+    "plan_adoption",
+    "plan_join",
+    "plan_project",
+    "plan_undo",
+]
+
+
+async def adopted(socket: str) -> dict[str, Adoption]:
+    """Return this host's adopted networks by Docker's names."""
+    return (await host_state(socket)).adoptions
+
+
+async def plan_adoption(
+    socket: str,
+    store: Store,
+    selection: Selection,
+    *,
+    renumber: bool = False,
+    docker_gateway: bool = False,
+    allows_egress: bool = False,
+) -> Plan:
+    """Plan to adopt networks of this host. With `renumber` they get new subnets.
+
+    `docker_gateway`: they get `plait.gateway=docker`. `allows_egress`: also where a bridge has none.
+    """
+    planner = Planner(
+        await read_server(socket), await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway
+    )
+    planner.adopt(selection)
+    await confined.check(planner.plan, store, planner.server.host)
+    return firewall.checked(planner.plan, planner.server, egress="allow" if allows_egress else "refuse")
+
+
+async def plan_join(
+    socket: str,
+    store: Store,
+    host: str,
+    selection: Selection,
+    *,
+    renumber: bool = False,
+    docker_gateway: bool = False,
+    allows_egress: bool = False,
+) -> Plan:
+    """Plan to join another host's adopted networks. With `renumber`, clashing local ones get new subnets."""
+    server = await read_server(socket, with_defaults=True)
+    planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
+    planner.join(host, selection)
+    await confined.check(planner.plan, store, planner.server.host)
+    return firewall.checked(planner.plan, server, egress="allow" if allows_egress else "refuse")
+
+
+async def plan_project(
+    socket: str,
+    store: Store,
+    project: str,
+    networks: Sequence[NetworkDefinition],
+    *,
+    external: Collection[str] = (),
+    renumber: bool = False,
+) -> Plan:
+    """Plan to adopt, join or create the `networks` that a Compose project defines, and its external ones."""
+    server = await read_server(socket, with_defaults=True)
+    cluster = await read_cluster(store, [plait_name(network.name) for network in networks])
+    planner = Planner(server, cluster, renumber=renumber)
+    planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
+    await confined.check(planner.plan, store, planner.server.host)
+    return firewall.checked(planner.plan, server, egress="warn")
+
+
+async def plan_undo(socket: str, selection: Selection) -> Plan:
+    """Plan to restore bridges. That needs no store."""
+    return undoing(await read_server(socket), selection)
+
+
+async def carry_out(socket: str, plan: Plan, *, say: Callable[[str], None]) -> None:
+    """Let the agent take the steps of a plan without obstacles. A failed step is undone, and is the last."""
+    plan.check()
+    for step in plan.steps:
+        say(f"{step.action} network {step.name}")
+        await ask_agent(socket, "adopt", **msgspec.to_builtins(step.adoption))

@@ -1,0 +1,203 @@
+"""The state that is in force on this host and in the cluster."""
+
+import secrets
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from plait.agent.api.calls import CallFailed, call
+from plait.docker.adoption.engine import TROUBLE, Inspection, NetworkEngine, PresentNetwork
+from plait.docker.adoption.records import RESERVATION, Adoption, HostState
+from plait.frontends.engines.labels import workload_of
+from plait.intent.lookup import listing
+from plait.intent.lookup.physical_networks import find_host_uplink
+from plait.model.checks import Invalid
+from plait.model.docker import BRIDGE, DockerNetwork, NetworkDefinition
+from plait.model.entities import LiveHost, Network, Port, Subnet
+from plait.model.host_uplink import DEVICE
+from plait.model.messages import Message
+from plait.net import links
+from plait.net.namespaces import NamespaceUnusable, output
+from plait.store import keys
+from plait.store.api import Store
+from plait.store.reads import read_below
+
+_TIMEOUT_S = 600.0
+"""The agent answers once it has finished the network that it is replacing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The networks with these `names`, or those of a Compose `project`, or else all."""
+
+    names: tuple[str, ...] = ()
+    project: str | None = None
+    excepted: tuple[str, ...] = ()
+
+    def among(self, projects: Mapping[str, Collection[str]], lack: str) -> list[str]:
+        """Return the selected names. `projects`: the Compose projects of each network. Raises Invalid."""
+
+        def choice(names: Collection[str]) -> str:
+            return f"choose from {', '.join(sorted(names))}" if names else "see 'docker network ls'"
+
+        for name in (*self.names, *self.excepted):
+            if name not in projects:
+                raise Invalid(f"{lack} {name!r}", choice(projects))
+        known = {project for users in projects.values() for project in users} - {""}
+        if self.project is not None and self.project not in known:
+            raise Invalid(f"{lack} of a project {self.project!r}", choice(known))
+        names = self.names or [name for name in projects if self.project in (None, *projects[name])]
+        return sorted(set(names).difference(self.excepted))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Server:
+    """This host. `routes`: those of other devices than Docker's bridges and Plait's.
+
+    Of Docker: `version`, its major one; `defaults`, the settings of a new bridge; `ranges`, its
+    `default-address-pools`; `has_proxy`, its `userland-proxy`. `filtered`, `shared`: see `HostState`.
+    """
+
+    host: str
+    networks: Mapping[str, PresentNetwork]
+    containers: Sequence[Inspection] = ()
+    adoptions: Mapping[str, Adoption] = field(default_factory=dict)
+    routes: Sequence[links.Reached] = ()
+    version: int = 0
+    defaults: NetworkDefinition = field(default_factory=lambda: NetworkDefinition(name=""))
+    ranges: Sequence[str] = ()
+    has_proxy: bool = True
+    filtered: Collection[str] = ()
+    shared: Collection[str] = ()
+
+    def members(self, network: str) -> list[Inspection]:
+        return [container for container in self.containers if network in container.networks]
+
+    def projects(self, network: str) -> set[str]:
+        """Return the Compose projects that have created a network, or have containers in it."""
+        adoption = self.adoptions.get(network)
+        bridge = self.networks[network].definition if adoption is None else adoption.bridge
+        workloads = (workload_of(container.labels) for container in self.members(network))
+        return {bridge.compose_project, *map(_project_of, workloads)}
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterNetwork:
+    """A network in Plait. Its `ports` are known only if it has Docker networks, or was asked for."""
+
+    network: Network
+    subnets: Sequence[Subnet]
+    dockers: Sequence[DockerNetwork] = ()
+    ports: Sequence[Port] = ()
+
+    @property
+    def hosts(self) -> set[str]:
+        return {docker.host for docker in self.dockers} | {port.host for port in self.ports if port.host}
+
+    @property
+    def bridges(self) -> dict[str, NetworkDefinition]:
+        """The bridges that it replaces, by host."""
+        return {docker.host: docker.bridge for docker in self.dockers if docker.bridge is not None}
+
+    @property
+    def projects(self) -> set[str]:
+        """The Compose projects that have created it, or have containers in it."""
+        creators = {bridge.compose_project for bridge in self.bridges.values()}
+        return (creators | {_project_of(port.workload) for port in self.ports}) - {""}
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """`networks`: by id. `groups`: the project and name of each security group. `addresses`: the hosts'."""
+
+    networks: Mapping[str, ClusterNetwork] = field(default_factory=dict)
+    groups: Collection[tuple[str, str]] = ()
+    addresses: Sequence[str] = ()
+    has_host_uplink: bool = True
+
+    def named(self, project: str, name: str) -> ClusterNetwork | None:
+        networks = self.networks.values()
+        return next((n for n in networks if (n.network.project, n.network.name) == (project, name)), None)
+
+
+async def ask_agent(socket: str, name: str, **arguments: object) -> object:
+    """Return the answer to a call. Raises Invalid."""
+    try:
+        return await call(socket, name, timeout_s=_TIMEOUT_S, **arguments)
+    except CallFailed as error:
+        if not str(error).startswith("unknown call"):
+            raise Invalid(Message.quoting(error)) from None
+    raise Invalid(
+        "this host's agent adopts no networks", "run 'plait docker setup', or restart it after an upgrade"
+    )
+
+
+async def host_state(socket: str) -> HostState:
+    return msgspec.convert(await ask_agent(socket, "adopted"), HostState)
+
+
+async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
+    state = await host_state(socket)
+    engine, defaults = NetworkEngine(Path(state.engine)), NetworkDefinition(name="")
+    try:
+        info, networks, containers = await engine.info(), await engine.networks(), await engine.containers()
+        if with_defaults:
+            defaults = await engine.default_bridge(f"plait-trial-{secrets.token_hex(4)}")
+    except TROUBLE as error:
+        raise Invalid(f"Docker does not answer at {state.engine} ({error})", "start it") from None
+    networks.pop(RESERVATION, None)
+    bridges = {network.device for network in networks.values() if network.definition.driver == BRIDGE}
+    major = info["ServerVersion"].partition(".")[0]
+    return Server(
+        host=state.host,
+        networks=networks,
+        containers=containers,
+        adoptions=state.adoptions,
+        filtered=state.filtered,
+        shared=state.shared,
+        routes=[route for route in links.in_any_table() if route.device not in (*bridges, DEVICE)],
+        version=int(major) if major.isdecimal() else 0,
+        defaults=defaults,
+        ranges=[pool["Base"] for pool in info.get("DefaultAddressPools") or ()],
+        has_proxy=_has_proxy(bridges),
+    )
+
+
+async def read_cluster(store: Store, names: Collection[str] = ()) -> Cluster:
+    """Read the cluster, with the ports of Docker's networks and of those with these `names`."""
+    dockers, subnets = await read_below(store, DockerNetwork, keys.DOCKER), await listing.subnets(store, None)
+    networks = {}
+    for network in await listing.networks(store, None):
+        docked = [docker for docker in dockers if docker.network == network.id]
+        is_relevant = docked or network.name in names
+        ports = await read_below(store, Port, keys.port.prefix(network.id)) if is_relevant else []
+        ports = [port for port in ports if not port.is_auxiliary]
+        own = [subnet for subnet in subnets if subnet.network == network.id]
+        networks[network.id] = ClusterNetwork(network, own, docked, ports)
+    groups = {(group.project, group.name) for group in await listing.groups(store, None)}
+    hosts = await read_below(store, LiveHost, keys.HOSTS)
+    addresses = [address for host in hosts for address in (host.vtep, *host.addresses)]
+    return Cluster(networks, groups, addresses, await find_host_uplink(store) is not None)
+
+
+def _project_of(workload: str | None) -> str:
+    return (workload or "").rpartition("/")[0]
+
+
+def _has_proxy(bridges: Collection[str]) -> bool:
+    """Whether Docker leaves loopback to its proxy. Its rule is current, but a bridge's setting may be old."""
+    with suppress(NamespaceUnusable):
+        for rule in output("iptables", "-w", "-t", "nat", "-S", "OUTPUT").splitlines():
+            if rule.endswith("-j DOCKER"):
+                return "! -d 127.0.0.0/8" in rule
+    return not bridges or not all(map(_routes_loopback, bridges)) or _routes_loopback("default")
+
+
+def _routes_loopback(device: str) -> bool:
+    """Docker sets this on its bridges if it has no proxy. Source: moby, `setupLoopbackAddressesRouting`."""
+    with suppress(OSError):
+        return Path(f"/proc/sys/net/ipv4/conf/{device}/route_localnet").read_text().strip() == "1"
+    return False

@@ -1,0 +1,150 @@
+"""The rules of the host's firewall that would decide differently after a plan's steps."""
+
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from ipaddress import ip_network
+from typing import Literal
+
+from plait.docker.adoption.checks import bindings
+from plait.docker.adoption.engine import PresentNetwork
+from plait.docker.adoption.facts import Server
+from plait.docker.adoption.plan import Finding, Plan
+from plait.frontends.engines import options
+from plait.model.checks import Invalid
+from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
+from plait.model.host_uplink import DEVICE, EVERY_ADDRESS, SUBNETS, version_of
+from plait.model.messages import Message
+from plait.model.topology import span
+from plait.net.firewall import listing, moves
+from plait.net.firewall.matches import STRANGER, Packet, Unnamed
+from plait.net.host_uplink import link
+
+_DOCKERS_POOL = "172.16.0.0/12"
+_NO_EGRESS = f"-i {DEVICE} ! -o {DEVICE} -m conntrack --ctstate NEW -j DROP"
+
+
+def checked(plan: Plan, server: Server, *, egress: Literal["refuse", "warn", "allow"] = "refuse") -> Plan:
+    """Add an obstacle for each rule that would close less, and a warning for each that would close more.
+
+    `egress` is for a network that gains egress. A move only warns, because scripts rely on its success.
+    """
+    replaced = {step.name: step.adoption.wanted for step in plan.steps if step.name in server.networks}
+    tables = listing.read() if plan.steps else []
+    for table in (table for table in tables if table.error and replaced):
+        problem = f"the rules of {table.tool} can't be read, so ports that they close may open"
+        remedy = f"install or repair {table.tool}" if os.geteuid() == 0 else "run this as root"
+        plan.note([Message(problem, f"{remedy} to have them checked")])
+    staying = [n.definition for name, n in server.networks.items() if name not in replaced]
+    for name, wanted in replaced.items():
+        plan.note(_of_subnets(tables, server, wanted, staying))
+        if server.networks[name].definition.driver != wanted.driver and not wanted.is_internal:
+            plan.note(_of_ports(tables, server, wanted))
+    for step in () if egress == "allow" else plan.steps:
+        present = server.networks.get(step.name)
+        plan.note(_of_egress(tables, present, step.adoption.wanted, refuses=egress == "refuse"))
+    return plan
+
+
+def _of_egress(
+    tables: Sequence[listing.Table],
+    present: PresentNetwork | None,
+    wanted: NetworkDefinition,
+    *,
+    refuses: bool,
+) -> Iterator[Finding]:
+    """Docker may have no rules for an IP version, by its options `iptables` and `ip6tables`."""
+    is_new = wanted.driver == DRIVER and (present is None or present.definition.driver != DRIVER)
+    if not is_new or wanted.is_internal or _has_docker_gateway(wanted):
+        return
+    bridge, former = (present.device, present.definition.prefixes) if present else ("", [])
+    for prefix in wanted.prefixes:
+        version = version_of(prefix)
+        is_unknown = any(table.error and version in table.versions for table in tables)
+        if is_unknown or moves.has_dockers_rules(tables, version, bridge):
+            continue
+        before = prefix if prefix in former else next((p for p in former if version_of(p) == version), "")
+        departure = link.internet_devices().get(version)
+        seen = SUBNETS[version] if ip_network(prefix).is_global else prefix
+        if moves.closes_egress(tables, seen, departure) or moves.is_translated(
+            listing.read_nat(), bridge, before or prefix, departure
+        ):
+            continue
+        problem = f"network {wanted.name!r} would gain egress by IPv{version}, for which Docker has no NAT"
+        rule = f"-I FORWARD -s {seen} {_NO_EGRESS}"
+        remedy = f"keep it closed by '{'ip6tables' if version == 6 else 'iptables'} {rule}'"
+        if before and refuses:
+            yield Invalid(
+                problem, f"{remedy}, or accept it by 'plait docker adopt --allow-egress {wanted.name}'"
+            )
+        else:
+            yield Message(problem, remedy)
+
+
+def _has_docker_gateway(network: NetworkDefinition) -> bool:
+    return network.driver == DRIVER and options.read(network.options).has_docker_gateway
+
+
+def _seen_afterwards(
+    server: Server, wanted: NetworkDefinition, prefix: str, staying: Sequence[NetworkDefinition]
+) -> tuple[str, str | Unnamed]:
+    """Return the device and the addresses by which the host will know the containers of a present subnet."""
+    version = version_of(prefix)
+    if _has_docker_gateway(wanted) and version == 4:
+        gateway = server.networks.get(GATEWAY_BRIDGE)
+        pool = Unnamed(next(iter(server.ranges), _DOCKERS_POOL))
+        return GATEWAY_BRIDGE, pool if gateway is None else gateway.definition.prefixes[0]
+    successors = (other for other in wanted.prefixes if version_of(other) == version)
+    after = prefix if prefix in wanted.prefixes else next(successors, prefix)
+    bridged = (span(other) for network in staying if network.driver == BRIDGE for other in network.prefixes)
+    is_routed = not (ip_network(after).is_global or any(map(span(after).overlaps, bridged)))
+    return DEVICE, after if is_routed else Unnamed(SUBNETS[version])
+
+
+def _of_subnets(
+    tables: Sequence[listing.Table],
+    server: Server,
+    wanted: NetworkDefinition,
+    staying: Sequence[NetworkDefinition],
+) -> Iterator[Finding]:
+    present = server.networks[wanted.name]
+    device = DEVICE if present.definition.driver == DRIVER else present.device
+    for prefix in () if _has_docker_gateway(present.definition) else present.definition.prefixes:
+        successor, seen = _seen_afterwards(server, wanted, prefix, staying)
+        subnet = moves.Subnet(device, prefix, seen, wanted.is_internal, successor)
+        for difference in moves.differences(tables, subnet):
+            if difference.rule.endswith(_NO_EGRESS) and not difference.opens:
+                continue
+            verb = "would miss" if difference.is_before else "would newly apply to"
+            problem = f"firewall rule '{difference.rule}' {verb} network {wanted.name}"
+            remedy = f"give the device {successor} the same rules as {device}"
+            if not difference.is_for_device:
+                remedy = (
+                    f"give {seen.prefix if isinstance(seen, Unnamed) else seen} the same rules as {prefix}"
+                )
+            yield Invalid(problem, remedy) if difference.opens else Message(problem, remedy)
+
+
+def _of_ports(
+    tables: Sequence[listing.Table], server: Server, wanted: NetworkDefinition
+) -> Iterator[Invalid]:
+    """Yield the ports that are closed only because Docker's proxy serves them, or nothing does."""
+    default, devices = options.read(wanted.options).listen, link.internet_devices()
+    published = {binding for container in server.members(wanted.name) for binding in bindings(container)}
+    for port, address, numbers in sorted(published):
+        (target, _, protocol), number = port.partition("/"), numbers.partition("-")[0]
+        for version in sorted(set(map(version_of, wanted.prefixes))):
+            if not number.isdecimal() or (address or default) not in ("", EVERY_ADDRESS[version]):
+                continue
+            is_unknown = any(table.error for table in tables)
+            if not (server.has_proxy or is_unknown or moves.has_dockers_rules(tables, version)):
+                problem = (
+                    f"port {number}/{protocol} would open for IPv{version}, where Docker does not serve it"
+                )
+                yield Invalid(problem, "publish it at one address")
+            packet = Packet(protocol or "tcp", int(target), devices.get(version), STRANGER[version], version)
+            if rule := moves.closes_only_proxy(tables, replace(packet, original_port=int(number))):
+                yield Invalid(
+                    f"firewall rule '{rule}' would miss IPv{version} clients of port {number}/{protocol}",
+                    "close it in a forward chain, too, or publish it at one address",
+                )

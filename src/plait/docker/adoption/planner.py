@@ -1,0 +1,415 @@
+"""The steps for a selection of networks. Pure.
+
+Rule 1: networks of two hosts become one only by consent, never by their names alone.
+Rule 2: no two networks of this host overlap afterwards, but for a moved project's and another one's bridge.
+"""
+
+import random
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from ipaddress import IPv4Network
+from itertools import islice
+
+from msgspec.structs import replace
+
+from plait.docker.adoption import checks, shown_ports
+from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection, Server
+from plait.docker.adoption.plan import Action, Finding, Plan, Step
+from plait.docker.adoption.records import Adoption, Swap
+from plait.frontends.engines import options
+from plait.frontends.engines.provisioning import choose_prefix
+from plait.model.checks import Invalid
+from plait.model.docker import BRIDGE, COMPOSE_PROJECT, DRIVER, AddressPool, NetworkDefinition, plait_name
+from plait.model.entities import DEFAULT_PROJECT
+from plait.model.host_uplink import EVERY_ADDRESS
+from plait.model.messages import Message
+from plait.model.topology import span
+
+_OWNERSHIP = (COMPOSE_PROJECT, "com.docker.compose.config-hash")
+"""The labels by which Compose removes or replaces a network."""
+_IP_VERSIONS = ("com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6")
+_DEFAULT_ROUTE_BITS = 7
+"""A shorter prefix is a part of a default route, such as a VPN's 0.0.0.0/1."""
+_PROJECT, _GATEWAY = "plait.project", "plait.gateway"
+
+
+class Planner:
+    """Adds steps to `plan`. Methods raise Invalid only for a selection that names nothing."""
+
+    def __init__(
+        self, server: Server, cluster: Cluster, *, renumber: bool = False, docker_gateway: bool = False
+    ) -> None:
+        self.server = server
+        self.plan = Plan(has_host_uplink=cluster.has_host_uplink)
+        self._cluster = cluster
+        self._renumber = renumber
+        self._docker_gateway = docker_gateway
+        self._selected: list[str] = []
+        self._moved: str | None = None
+        """The project of `provide`. Its move only warns of losses that open nothing."""
+        self._chance = random.Random(server.host)
+        """A dry run names the same subnets as the real one, so that a firewall can be prepared."""
+        self._after = {name: adoption.wanted for name, adoption in server.adoptions.items()}
+        """This host's networks after the steps so far."""
+        self._after |= {
+            name: n.definition for name, n in server.networks.items() if n.definition.driver != "null"
+        }
+
+    def adopt(self, selection: Selection) -> None:
+        """Adopt networks of this host, and join none to another host's."""
+        server = self.server
+        projects = {name: server.projects(name) for name in (*server.networks, *server.adoptions)}
+        self._selected = selection.among(projects, "Docker has no network")
+        for name in self._selected:
+            if not selection.names and self._stays(name):
+                continue
+            with self._noting(name):
+                if self._renumber:
+                    self._adopt_renumbered(name)
+                elif not self._is_adopted(name):
+                    self._adopt_alone(name)
+
+    def join(self, host: str, selection: Selection) -> None:
+        """Join networks that another host has adopted."""
+        networks = self._cluster.networks.values()
+        offered = {shared.bridges[host].name: shared for shared in networks if host in shared.bridges}
+        if host == self.server.host or not offered:
+            hosts = sorted({other for shared in networks for other in shared.bridges} - {self.server.host})
+            remedy = f"choose from {', '.join(hosts)}" if hosts else "run 'plait docker adopt' there first"
+            raise Invalid(f"{host!r} is no other host with an adopted network", remedy)
+        projects = {name: shared.projects for name, shared in offered.items()}
+        self._selected = selection.among(projects, f"{host} has adopted no network")
+        for name in self._selected:
+            with self._noting(name):
+                if self._own_network(name) is not offered[name] or not self._is_adopted(name):
+                    self._join(self._bridge(name, offered[name].bridges[host]), offered[name])
+
+    def provide(self, project: str, networks: Mapping[str, NetworkDefinition | None]) -> None:
+        """Give a Compose project its networks; None stands for an external one."""
+        self._moved = project
+        found = {name: self._of_project(project, name, defined) for name, defined in networks.items()}
+        # Joins come first, because they may renumber the others.
+        for name in sorted(networks, key=lambda name: (found[name] is None, name)):
+            shared, defined = found[name], networks[name]
+            is_own = defined is not None and self._own_network(name) is not None
+            if self._is_adopted(name):
+                if shared is not None and shared is not self._own_network(name):
+                    self.plan.note([self._separation(name, self.plan.networks[name], shared)])
+                continue
+            if name in self.server.networks and not is_own and self._stays(name):
+                continue
+            with self._noting(name):
+                if shared is not None and not is_own:
+                    model = next(iter(shared.bridges.values()), defined) or NetworkDefinition(name=name)
+                    given = model.options | (defined.options if defined else {})
+                    if project not in shared.projects and options.NETWORK not in given:
+                        self.plan.note(
+                            [f"network {name!r} joins {shared.network.name!r}, which is still empty"]
+                        )
+                    self._join(self._bridge(name, replace(model, options=given)), shared)
+                elif name in self._after:
+                    self._adopt_alone(name)
+                elif defined is not None:
+                    self._create(self._bridge(name, defined))
+                else:
+                    raise Invalid(
+                        "it is external, and this host lacks it",
+                        f"create it, or join another host's by 'plait docker adopt --from HOST {name}'",
+                    )
+
+    @contextmanager
+    def _noting(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except Invalid as error:
+            self.plan.note([Invalid(Message.quoting(error, after=f"network {name!r} can't be adopted: "))])
+
+    # -- the present state
+
+    def _stays(self, name: str) -> bool:
+        """Whether a network is of a kind that is left out unless it is named."""
+        present = self.server.networks.get(name)
+        if present is None or name in self.server.adoptions:
+            return False
+        reason, driver = checks.foreign_kind(present), present.definition.driver
+        if reason and driver not in ("host", "null") and self.server.members(name):
+            self.plan.note([f"network {name!r} stays as it is, because {reason}"])
+        return bool(reason) or driver == DRIVER
+
+    def _is_adopted(self, name: str) -> bool:
+        """Whether a network needs no step; then the plan lists it."""
+        adoption, present = self.server.adoptions.get(name), self.server.networks.get(name)
+        if adoption is None or adoption.swap or present is None or present.definition.driver != DRIVER:
+            return False
+        if self._docker_gateway and not (adoption.wanted.is_internal or self._had_docker_gateway(name)):
+            raise Invalid(
+                "it is adopted without --docker-gateway", f"run 'plait docker adopt --undo {name}' first"
+            )
+        self.plan.networks[name] = adoption.wanted.options[options.NETWORK]
+        return True
+
+    def _had_docker_gateway(self, name: str) -> bool:
+        adoption = self.server.adoptions.get(name)
+        return adoption is not None and adoption.wanted.options.get(_GATEWAY) == "docker"
+
+    def _own_network(self, name: str) -> ClusterNetwork | None:
+        """Return the network in Plait that a network of this host stands for, or stood for."""
+        if name in self.server.adoptions:
+            return self._cluster.networks.get(self.server.adoptions[name].network)
+        id = self.server.networks[name].id if name in self.server.networks else None
+        networks = self._cluster.networks.values()
+        return next((own for own in networks if any(docker.id == id for docker in own.dockers)), None)
+
+    def _of_project(
+        self, project: str, name: str, defined: NetworkDefinition | None
+    ) -> ClusterNetwork | None:
+        """Return the network that a Compose project uses under this name on other hosts."""
+        given = {} if defined is None else defined.options
+        named = self._cluster.named(
+            given.get(_PROJECT, DEFAULT_PROJECT), given.get(options.NETWORK) or plait_name(name)
+        )
+        if options.NETWORK in given:
+            return named
+        for shared in self._cluster.networks.values():
+            has_name = shared is named or any(bridge.name == name for bridge in shared.bridges.values())
+            if has_name and project in shared.projects and shared.hosts - {self.server.host}:
+                return shared
+        # Another host may be creating it right now, or an earlier release has.
+        is_unused = named is not None and not (named.ports or named.bridges)
+        return named if is_unused and defined is not None else None
+
+    def _bridge(self, name: str, model: NetworkDefinition | None = None) -> NetworkDefinition:
+        """Return the bridge that this host has or had, or else the one that it would make of a `model`."""
+        present, defaults = self.server.networks.get(name), self.server.defaults
+        if present is not None and (reason := checks.foreign_kind(present)):
+            raise Invalid(reason, "connect its containers to a network of your own")
+        if name in self.server.adoptions and (present is None or present.definition.driver == DRIVER):
+            return self.server.adoptions[name].bridge
+        if present is not None:
+            return replace(self._after[name], driver=BRIDGE)
+        assert model is not None
+        given, has_ipv6 = defaults.options | model.options, model.has_ipv6 or defaults.has_ipv6
+        return replace(model, name=name, driver=BRIDGE, options=given, has_ipv6=has_ipv6)
+
+    # -- steps
+
+    def _adopt_alone(self, name: str) -> None:
+        bridge, own = self._bridge(name), self._own_network(name)
+        if own is None and options.NETWORK in bridge.options:
+            own = self._cluster.named(options.read(_given(bridge)).project, bridge.options[options.NETWORK])
+        if own is not None:
+            self._join(bridge, own, action="adopt")
+            return
+        for other in self._overlapping(bridge):
+            raise Invalid(f"it overlaps network {other!r}", "add --renumber")
+        self._add("adopt", Adoption(bridge=bridge, wanted=self._on_plait(bridge, self._free_name(bridge))))
+
+    def _adopt_renumbered(self, name: str) -> None:
+        bridge, own = self._renumbered(self._bridge(name)), self._own_network(name)
+        if own is not None and (hosts := sorted(own.hosts - {self.server.host})):
+            raise Invalid(
+                f"{name!r} can't be renumbered while {hosts[0]} shares it",
+                f"run 'plait docker adopt --undo {name}' there first",
+            )
+        if own is not None:
+            self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+        wanted = self._on_plait(bridge, self._free_name(bridge) if own is None else own.network.name)
+        self._add("adopt" if own is None else "renumber", Adoption(bridge=bridge, wanted=wanted))
+
+    def _create(self, bridge: NetworkDefinition) -> None:
+        given = {span(prefix).version for prefix in bridge.prefixes}
+        chosen = (pool for pool in self._renumbered(bridge).pools if span(pool.prefix).version not in given)
+        bridge = replace(bridge, pools=(*bridge.pools, *chosen))
+        self._make_room(bridge, "choose another subnet")
+        adoption = Adoption(bridge=bridge, wanted=self._on_plait(bridge, self._free_name(bridge)))
+        self._add("create", replace(adoption, swap=Swap(may_share=True, takes_any_subnet=not given)))
+
+    def _join(self, bridge: NetworkDefinition, shared: ClusterNetwork, *, action: Action = "join") -> None:
+        name, network = bridge.name, shared.network
+        if bridge.is_internal != network.is_internal:
+            raise Invalid(f"either it or {network.name!r} in Plait is internal", "make both alike")
+        pools = tuple(AddressPool(subnet.prefix, subnet.gateway or "") for subnet in shared.subnets)
+        if sorted(pool.prefix for pool in pools) != bridge.prefixes:
+            versions = {span(pool.prefix).version for pool in pools}
+            bridge = replace(bridge, pools=pools, has_ipv4=4 in versions, has_ipv6=6 in versions)
+        others = sorted(shared.hosts - {self.server.host})
+        where = others[0] if others else "this host"
+        self._make_room(bridge, f"run 'plait docker adopt --renumber {name}' on {where} first")
+        wanted = self._on_plait(bridge, network.name)
+        given = {key: value for key, value in wanted.options.items() if key not in options.OF_ALL_HOSTS}
+        given |= {} if network.project == DEFAULT_PROJECT else {_PROJECT: network.project}
+        is_same = self._own_network(name) is shared and self._after[name].driver == DRIVER
+        former = self.server.adoptions.get(name)
+        adoption = Adoption(
+            bridge=bridge,
+            wanted=replace(wanted, pools=pools, options=given),
+            network=network.id,
+            is_made=any(docker.is_made for docker in shared.dockers)
+            or (former is not None and former.network == network.id and former.is_made),
+            swap=Swap(keeps_addresses=is_same or not others),
+        )
+        if not is_same:
+            self.plan.note(checks.of_merger(self.server, name, shared))
+        self._add(action, adoption)
+
+    def _make_room(self, wanted: NetworkDefinition, remedy: str) -> None:
+        """Renumber the networks that overlap a new one. `remedy`: for an overlap that has to stay."""
+        for route in self.server.routes:
+            is_new = wanted.name not in self._after or not _overlap(self._after[wanted.name], route.prefix)
+            if is_new and span(route.prefix).bits >= _DEFAULT_ROUTE_BITS and _overlap(wanted, route.prefix):
+                raise Invalid(f"it overlaps this host's route to {route.prefix} by {route.device}", remedy)
+        for name in self._overlapping(wanted):
+            other, present = self._after[name], self.server.networks.get(name)
+            problem = f"it overlaps this host's network {name!r} ({', '.join(other.prefixes)})"
+            is_adopted = other.driver == DRIVER and name in self.server.adoptions
+            if not self._renumber and self._is_unrelated_bridge(name):
+                clash = f"network {wanted.name!r} overlaps {name!r}, so the host won't reach its containers"
+                self.plan.note([Message(clash, f"--renumber gives {name!r} a new subnet")])
+                continue
+            if not is_adopted and (present is None or other.driver != BRIDGE or checks.foreign_kind(present)):
+                raise Invalid(problem, remedy)
+            if not self._renumber:
+                raise Invalid(problem, f"add --renumber to give {name!r} a new subnet, or {remedy}")
+            if is_adopted:
+                self._adopt_renumbered(name)
+            else:
+                bridge = self._renumbered(other)
+                self._add("renumber", Adoption(bridge=bridge, wanted=bridge))
+
+    def _is_unrelated_bridge(self, name: str) -> bool:
+        """Whether a project is moved, and no container of it needs this network."""
+        is_bridge = name in self.server.networks and self._after[name].driver == BRIDGE
+        return is_bridge and self._moved is not None and self._moved not in self.server.projects(name)
+
+    def _add(self, action: Action, adoption: Adoption) -> None:
+        name = adoption.name
+        earlier = [step.adoption for step in self.plan.steps if step.name == name]
+        former = replace(earlier[-1], swap=None) if earlier else _present(self.server, name)
+        if former is not None and former.is_on_plait and not earlier and (own := self._own_network(name)):
+            former = replace(former, network=own.network.id)
+        adoption = replace(adoption, swap=replace(adoption.swap or Swap(), former=former))
+        self.plan.steps.append(_step(self.server, action, adoption))
+        self.plan.note(checks.of_swap(self.server, adoption))
+        self._after[name] = adoption.wanted
+        if adoption.is_on_plait:
+            self.plan.networks[name] = adoption.wanted.options[options.NETWORK]
+            self.plan.note(checks.of_driver(self.server, self._cluster, adoption))
+            unshown = shown_ports.findings(self.server, adoption.wanted)
+            self.plan.note(unshown if self._moved is None else map(_as_warning, unshown))
+
+    # -- definitions
+
+    def _on_plait(self, bridge: NetworkDefinition, name: str) -> NetworkDefinition:
+        """Return the network that behaves as a bridge does. Raises Invalid for an option that it can't."""
+        given = _given(bridge) | {options.NETWORK: name}
+        is_asked = self._docker_gateway and bridge.name in self._selected
+        if (is_asked or self._had_docker_gateway(bridge.name)) and not bridge.is_internal:
+            given[_GATEWAY] = "docker"
+        requested = options.read(given)
+        if not (bridge.is_internal or requested.external or requested.has_docker_gateway):
+            if bridge.name in self._after and self._cluster.has_host_uplink:
+                given.setdefault("plait.metadata", "true")
+            if not (self.server.has_proxy or bridge.has_ipv6 or requested.listen):
+                given.pop(options.HOST_BINDING, None)
+                given[options.LISTEN] = EVERY_ADDRESS[4]  # Only Docker's proxy serves clients of IPv6.
+        ends = [container.networks[bridge.name] for container in self.server.members(bridge.name)]
+        gateways = [end[key] for end in ends for key in ("Gateway", "IPv6Gateway") if end.get(key)]
+
+        def with_gateway(pool: AddressPool) -> AddressPool:
+            in_force = (gateway for gateway in gateways if span(pool.prefix).covers(span(gateway)))
+            return replace(pool, gateway=pool.gateway or next(in_force, ""))
+
+        labels = {key: value for key, value in bridge.labels.items() if key not in _OWNERSHIP}
+        pools = tuple(map(with_gateway, bridge.pools))
+        return replace(bridge, driver=DRIVER, options=given, labels=labels, pools=pools)
+
+    def _free_name(self, bridge: NetworkDefinition) -> str:
+        """Return a name in Plait that joins a network to no other."""
+        project = bridge.options.get(_PROJECT, DEFAULT_PROJECT)
+        name = bridge.options.get(options.NETWORK) or plait_name(bridge.name)
+        namesake = self._cluster.named(project, name)
+        while self._cluster.named(project, name) is not None or name in self.plan.networks.values():
+            name = plait_name(f"{name}-{self.server.host}")
+        if namesake is not None:
+            self.plan.note([self._separation(bridge.name, name, namesake)])
+        return name
+
+    def _separation(self, name: str, in_plait: str, namesake: ClusterNetwork) -> str:
+        problem = f"network {name!r} is {in_plait!r} in Plait, and separate from {namesake.network.name!r}"
+        for host in sorted(namesake.bridges.keys() - {self.server.host}):
+            return Message(f"{problem} of {host}", f"'plait docker adopt --from {host} {name}' joins them")
+        return problem
+
+    def _overlapping(self, wanted: NetworkDefinition) -> list[str]:
+        others = (other for other in self._after.values() if other.name != wanted.name)
+        return sorted(other.name for other in others if any(_overlap(wanted, p) for p in other.prefixes))
+
+    def _renumbered(self, bridge: NetworkDefinition) -> NetworkDefinition:
+        """Return a network with subnets that neither this host nor the cluster has."""
+        taken = {subnet.prefix for shared in self._cluster.networks.values() for subnet in shared.subnets}
+        taken |= {prefix for network in self._after.values() for prefix in network.prefixes}
+        length = min(24, 30 - len(self.server.members(bridge.name)).bit_length())
+        routes, hosts = self.server.routes, self._cluster.addresses
+        prefixes = []
+        if bridge.has_ipv6:
+            proposals = iter(lambda: choose_prefix(6, taken, routes, self._chance), None)
+            prefixes.append(next(prefix for prefix in proposals if prefix not in taken))
+        if bridge.has_ipv4:
+            own = self._from_dockers_ranges({*taken, *hosts, *(route.prefix for route in routes)}, length)
+            prefixes.insert(0, own or choose_prefix(4, taken, routes, self._chance, hosts, length=length))
+        return replace(bridge, pools=tuple(map(AddressPool, prefixes)))
+
+    def _from_dockers_ranges(self, taken: set[str], length: int) -> str | None:
+        """Return the last free prefix of `default-address-pools`, which other hosts will assign last."""
+        used = [other for other in map(span, taken) if other.bits >= _DEFAULT_ROUTE_BITS]
+        ranges = [IPv4Network(base, strict=False) for base in self.server.ranges if ":" not in base]
+        for base in (base for base in reversed(ranges) if base.prefixlen <= length):
+            for prefix in map(str, reversed(list(islice(base.subnets(new_prefix=length), 1 << 12)))):
+                if not any(map(span(prefix).overlaps, used)):
+                    return prefix
+        return None
+
+
+def undoing(server: Server, selection: Selection) -> Plan:
+    """Return the plan that restores bridges. A network that is not adopted needs no step."""
+    plan = Plan()
+    projects = {name: server.projects(name) for name in (*server.networks, *server.adoptions)}
+    for name in selection.among(projects, "Docker has no network"):
+        if (adopted := server.adoptions.get(name)) is None:
+            continue
+        present = server.networks.get(name)
+        is_back = present is not None and present.definition.driver != DRIVER
+        bridge = present.definition if present is not None and is_back else adopted.bridge
+        adoption = Adoption(bridge=bridge, wanted=bridge, swap=Swap(former=replace(adopted, swap=None)))
+        plan.steps.append(_step(server, "undo", adoption))
+        if not is_back:
+            plan.note((*checks.of_swap(server, adoption), *checks.of_return(server, bridge)))
+    return plan
+
+
+def _present(server: Server, name: str) -> Adoption | None:
+    """Return the record to which a failed step returns."""
+    present, adoption = server.networks.get(name), server.adoptions.get(name)
+    if adoption is not None and (present is None or present.definition.driver == DRIVER):
+        return replace(adoption, swap=None)
+    if present is None:
+        return None
+    return Adoption(bridge=replace(present.definition, driver=BRIDGE), wanted=present.definition)
+
+
+def _as_warning(finding: Finding) -> str:
+    return Message.quoting(finding) if isinstance(finding, Invalid) else finding
+
+
+def _step(server: Server, action: Action, adoption: Adoption) -> Step:
+    return Step(action, adoption, tuple(container.name for container in server.members(adoption.name)))
+
+
+def _given(bridge: NetworkDefinition) -> dict[str, str]:
+    """Return the options of a bridge that Plait's driver gets."""
+    given = bridge.options.items()
+    return {key: value for key, value in given if options.is_for_driver(key) and key not in _IP_VERSIONS}
+
+
+def _overlap(network: NetworkDefinition, prefix: str) -> bool:
+    return any(span(own).overlaps(span(prefix)) for own in network.prefixes)

@@ -1,0 +1,91 @@
+"""The containers that depend on the ports in `docker ps`, which Docker shows only for its own drivers. Pure.
+
+`docs/design/traefik.md` says why Plait can't make Docker show them.
+"""
+
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from plait.docker.adoption.checks import bindings
+from plait.docker.adoption.engine import Inspection
+from plait.docker.adoption.facts import Server
+from plait.docker.adoption.plan import Finding
+from plait.docker.traefik.routes import refusals
+from plait.frontends.engines import options
+from plait.frontends.engines.labels import TRAEFIK
+from plait.model import traefik
+from plait.model.checks import Invalid
+from plait.model.docker import NetworkDefinition
+from plait.model.messages import Message, remedy_of
+
+_NOT_BY_DEFAULT = re.compile(r"providers.docker.exposedbydefault=(false|f|0)$", re.IGNORECASE)
+
+
+def findings(server: Server, network: NetworkDefinition) -> Iterator[Finding]:
+    """Yield what ends when a network becomes Plait's. Only a route that works now is an obstacle."""
+    if network.is_internal or options.read(network.options).has_docker_gateway:
+        return
+    members = [container for container in server.members(network.name) if _shown_ports(container)]
+    for container in members:
+        if any(not number.isdecimal() or not int(number) for _, _, number in bindings(container)):
+            problem = f"'docker port' will not show the random host ports of container {container.name!r}"
+            yield Message(problem, "'plait published list' does, or adopt it with --docker-gateway")
+    for reader in server.containers if members else ():
+        if _is_traefik(reader):
+            for container in members:
+                yield from _of_route(container, reader)
+        elif any(
+            mount.get("Source", "").endswith("docker.sock") for mount in reader.shown.get("Mounts") or ()
+        ):
+            problem = (
+                f"container {reader.name!r} uses Docker's socket, which will show no ports of containers"
+            )
+            yield Message(problem, "if it is a proxy, name their ports in its settings")
+
+
+def _shown_ports(container: Inspection) -> list[int]:
+    """Return the container's ports that Docker shows, or would show after its start."""
+    shown = container.shown
+    ports = (
+        shown["NetworkSettings"].get("Ports")
+        if container.has_process
+        else shown["Config"].get("ExposedPorts")
+    )
+    return [int(number) for port in ports or () if (number := port.partition("/")[0]).isdecimal()]
+
+
+def _is_traefik(container: Inspection) -> bool:
+    """The image `traefik/whoami` is none."""
+    names = container.shown["Config"].get("Image", ""), container.shown.get("Path", "")
+    return any(re.search(r"(^|/)traefik($|[:@])", name) for name in names)
+
+
+def _of_route(container: Inspection, proxy: Inspection) -> Iterator[Finding]:
+    """Yield the loss of a container's routes, if Traefik's Docker provider takes their port from Docker."""
+    settings = *(proxy.shown.get("Args") or ()), *(proxy.shown["Config"].get("Env") or ())
+    is_enabled = traefik.is_enabled(container.labels)
+    is_neighbour = not proxy.networks.keys().isdisjoint(container.networks)
+    if not (is_neighbour or "host" in proxy.networks) or (
+        is_enabled and is_neighbour and TRAEFIK in proxy.labels
+    ):
+        return
+    if not is_enabled and (
+        traefik.option(container.labels, "enable") or any(map(_NOT_BY_DEFAULT.search, settings))
+    ):
+        return
+    labels = traefik.TraefikLabels.of(container.name, container.labels, _shown_ports(container))
+    known = set(map(str, refusals(labels)))
+    for error in (error for error in refusals(replace(labels, port=None)) if str(error) not in known):
+        is_certain = bool(labels.labels) and container.has_process and proxy.has_process
+        problem = (
+            f"Traefik {'would lose its routes' if is_certain else 'will have no route'} to container "
+            f"{container.name!r}, because Docker will not show its port"
+        )
+        other = "traefik.enable=true" if TRAEFIK in proxy.labels else f"set up {TRAEFIK} for {proxy.name!r}"
+        remedy = f"{remedy_of(error)}={labels.port}, or {other} (docs/how-to/traefik.md)"
+        if is_certain:
+            yield Invalid(problem, remedy)
+        elif labels.labels or container is not proxy:
+            yield Message(problem, f"if it needs one, {remedy}")

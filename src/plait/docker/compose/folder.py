@@ -1,0 +1,226 @@
+"""The override file of a moved project, and the link or the lines in `.env` by which Compose finds it.
+
+Rule 1: the link is preferred, because only Compose reads it. It has the last name that Compose tries for an
+override file, so it never hides the user's.
+Rule 2: the user's own lines in `.env` stay as they are. Plait's follow them, because the last value counts.
+Rule 3: an env file or a folder that other projects may use gets neither.
+Rule 4: the override file exists whenever `.env` names it.
+"""
+
+import os
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from plait.docker.compose.files import env_text_of, files_in, find
+from plait.model import formats
+from plait.model.checks import Invalid
+from plait.model.docker import OVERRIDE_FILE
+from plait.net.files import replace_file
+
+_HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
+_FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "
+_INDENTED = rf"^ COMPOSE_FILE=.*{re.escape(OVERRIDE_FILE)}'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
+_COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
+_BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
+"""A space marks Plait's lines, because `export $(xargs <.env)` fails at an earlier release's comments."""
+_IN_LIST = re.compile(rf"^((?:export )?COMPOSE_FILE=.*)[:;,]{re.escape(OVERRIDE_FILE)}", re.MULTILINE)
+"""Plait's line, after a program has removed its mark."""
+_LINK = "docker-compose.override.yaml"
+_EMPTY = "services: {}"
+
+
+class Texts(NamedTuple):
+    """The contents of the two files; "" for a file that does not exist."""
+
+    override: str
+    env: str
+
+    @property
+    def project(self) -> str:
+        """The name of the project that was moved; "" if none was."""
+        return "".join(re.findall(rf"^{_PROJECT}(\S*)", self.override, re.MULTILINE))
+
+    @property
+    def services(self) -> list[str]:
+        """The services that the last move has named; none if this host runs all."""
+        return "".join(re.findall(rf"^{_SERVICES}(.*)", self.override, re.MULTILINE)).split()
+
+    @property
+    def has_lines(self) -> bool:
+        return self.env != self.without_plait().env
+
+    def without_plait(self) -> "Texts":
+        return Texts("", _IN_LIST.sub(r"\1", "\n".join(filter(None, _BLOCK.split(self.env)))))
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectFolder:
+    """`path`: where the user runs Compose. `files`: the user's own. All methods raise Invalid.
+
+    `has_list`: COMPOSE_FILE is set. `has_named_files`, `has_named_project`: the caller has given these.
+    `is_shared`: another project runs from this folder.
+    """
+
+    path: Path
+    files: tuple[Path, ...]
+    env_files: tuple[Path, ...]
+    project_name: str | None
+    separator: str
+    has_list: bool
+    has_named_files: bool
+    has_named_project: bool
+    is_shared: bool = False
+
+    @property
+    def override(self) -> Path:
+        return self.path / OVERRIDE_FILE
+
+    @property
+    def env_file(self) -> Path:
+        return self.env_files[-1] if self.env_files else self.path / ".env"
+
+    def options(self) -> list[str]:
+        """Return Compose's options for the project without the override file."""
+        usual = (self.files[0].parent / ".env", self.env_file)
+        # With --file, Compose reads only the `.env` beside the first file.
+        env_files = self.env_files or ([] if usual[0] == usual[1] else filter(Path.is_file, usual))
+        return [
+            *([f"--project-name={self.project_name}"] if self.project_name else []),
+            *(f"--env-file={each}" for each in env_files),
+            *(f"--file={each}" for each in self.files),
+        ]
+
+    @property
+    def _owns_env_file(self) -> bool:
+        file = self.env_file.resolve()
+        return file.is_relative_to(self.path.resolve()) and not file.is_dir() and not self.is_shared
+
+    @property
+    def _has_usual_files(self) -> bool:
+        return [*self.files] == [each for each in files_in(self.path) if not is_override(each)]
+
+    @property
+    def _takes_link(self) -> bool:
+        return self._has_usual_files and len(self.files) == 1 and not (self.has_list or self.is_shared)
+
+    def is_found(self, texts: Texts) -> bool:
+        """Whether Compose finds the override file without `--file`."""
+        return texts.has_lines or self._takes_link
+
+    def start_command(self, texts: Texts) -> str:
+        """Return the command line that starts the moved project, from the current folder."""
+        options = [f"--env-file={os.path.relpath(each, self.path)}" for each in self.env_files]
+        if self.has_named_project and not texts.has_lines:
+            options.append(f"--project-name={self.project_name}")
+        if not self.is_found(texts):
+            options += (f"--file={os.path.relpath(each, self.path)}" for each in (*self.files, self.override))
+        command = shlex.join(("docker", "compose", *options, "up", "-d"))
+        return command if self.path == Path.cwd() else f"cd {shlex.quote(str(self.path))} && {command}"
+
+    def read(self) -> Texts:
+        texts = Texts(_read(self.override), _read(self.env_file))
+        if texts.override and not texts.override.startswith(_HEADER[:22]):
+            raise Invalid(f"{self.override} was not written by 'plait docker move'", "delete or rename it")
+        for number in re.findall(rf"^{_FORMAT}(\d{{1,9}})", texts.override, re.MULTILINE):
+            formats.check(self.override, int(number))
+        return texts
+
+    def moved(self, project: str, lines: Sequence[str], services: Sequence[str]) -> Texts:
+        """Return the contents for an override file with these lines."""
+        named = [_SERVICES + " ".join(services)] if services else []
+        body = (f"{_FORMAT}1", _PROJECT + project, *named, *(lines or [_EMPTY]))
+        override, before = _HEADER + "".join(f"{line}\n" for line in body), self.read()
+        is_usual = self._takes_link or (self._has_usual_files and not lines)
+        if not self._owns_env_file or (is_usual and not (self.has_named_project or before.has_lines)):
+            return Texts(override, before.env)
+        files = [os.path.relpath(each, self.path) for each in (*self.files, self.override)]
+        for each in files:
+            if self.separator in each or "'" in each or not each.isprintable():
+                raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
+        # make keeps quotes, so only a value that needs them has them.
+        settings = f" COMPOSE_FILE={shlex.quote(self.separator.join(files))}\n"
+        settings += f" COMPOSE_PROJECT_NAME={self.project_name}\n" if self.project_name else ""
+        own = before.without_plait().env
+        return Texts(override, (own and f"{own}\n") + settings)
+
+    def unmoved(self) -> Texts:
+        """Return the contents after a move back. Lines that an earlier release wrote against rule 3 stay."""
+        texts = self.read()
+        is_outside = not self.env_file.resolve().is_relative_to(self.path.resolve())
+        return (
+            Texts(f"{_HEADER}{_EMPTY}\n", texts.env)
+            if texts.has_lines and is_outside
+            else texts.without_plait()
+        )
+
+    def write(self, texts: Texts) -> None:
+        both, link = [(self.override, texts.override), (self.env_file, texts.env)], self.path / _LINK
+        is_linked = bool(texts.override) and self._takes_link and not texts.has_lines
+        try:
+            for file, text in both if texts.override else reversed(both):
+                if text != _read(file):
+                    self._replace(file, text)
+            file = link
+            if is_linked and not is_override(link):
+                link.symlink_to(OVERRIDE_FILE)
+            elif is_override(link) and (not is_linked or not link.is_symlink()):
+                link.unlink()
+                self.write(texts)
+        except OSError as error:
+            raise Invalid(f"{file} can't be written: {error.strerror}") from None
+
+    def _replace(self, file: Path, text: str) -> None:
+        """Keep a file's owner, mode and link. A new file is like the project's first, also under sudo."""
+        if not text and file not in self.env_files and not file.is_symlink():
+            file.unlink()
+            return
+        model = (file if file.exists() else self.files[0]).stat()
+        replace_file(file.resolve(), text.encode(errors="surrogateescape"), mode=model.st_mode & 0o666)
+        with suppress(PermissionError):
+            os.chown(file, model.st_uid, model.st_gid)
+
+
+def find_folder(
+    files: Sequence[Path], env_files: Sequence[Path], name: str | None, environment: Mapping[str, str]
+) -> ProjectFolder:
+    """Return the folder for Compose's options `--file`, `--env-file` and `--project-name`. Raises Invalid."""
+    if not environment.get("COMPOSE_FILE", OVERRIDE_FILE).endswith(OVERRIDE_FILE):
+        raise Invalid("the variable COMPOSE_FILE would override .env", "unset it, and name the files by -f")
+    sources = find(files, env_files, environment)
+    if not files and sources.files[0].is_absolute() and sources.folder in Path.cwd().parents:
+        raise Invalid(f"the project is in {sources.folder}", "run this there")
+    own = tuple(Path(os.path.abspath(each)) for each in sources.files if not is_override(each))
+    if not own:
+        raise Invalid(f"{OVERRIDE_FILE} is the file that this command writes", "name the project's own by -f")
+    return ProjectFolder(
+        path=sources.folder if files and not env_files else Path.cwd(),
+        files=own,
+        env_files=tuple(each.absolute() for each in env_files),
+        project_name=name or sources.variables.get("COMPOSE_PROJECT_NAME"),
+        separator=sources.variables.get("COMPOSE_PATH_SEPARATOR") or ":",
+        has_list="COMPOSE_FILE" in sources.variables,
+        has_named_files=bool(files),
+        has_named_project=bool(name or environment.get("COMPOSE_PROJECT_NAME")),
+    )
+
+
+def is_override(file: Path) -> bool:
+    """Whether a file is Plait's: the override file, the link, or a copy that scp has made of the link."""
+    if file.name != _LINK:
+        return file.name == OVERRIDE_FILE
+    return os.readlink(file) == OVERRIDE_FILE if file.is_symlink() else _read(file).startswith(_HEADER)
+
+
+def _read(file: Path) -> str:
+    """Return a file's exact text, with its byte order mark and its line ends."""
+    if not file.is_file():
+        return ""
+    env_text_of(file)  # It refuses a file that is unreadable or too large.
+    if (content := file.read_bytes()).startswith((b"\xff\xfe", b"\xfe\xff")):
+        raise Invalid(f"{file} is in UTF-16", "save it as UTF-8")
+    return content.decode(errors="surrogateescape")

@@ -1,0 +1,144 @@
+"""The checks that run before a move stops anything. Each raises Invalid with the remedy."""
+
+import os
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from plait.docker.compose.client import Config, Container, exposed_ports
+from plait.docker.compose.folder import ProjectFolder, is_override
+from plait.docker.driver.protocol import interface_prefix
+from plait.frontends.engines import labels
+from plait.intent import Intent, NotFound
+from plait.model.checks import Invalid
+
+
+def check_names(config: Config, named: Iterable[str]) -> None:
+    """Refuse unknown services."""
+    for name in named:
+        if name not in config.services:
+            raise Invalid(
+                f"project {config.name!r} has no service {name!r}",
+                f"choose from {', '.join(config.services)}",
+            )
+
+
+def check_split(config: Config, here: Collection[str]) -> None:
+    """Refuse a split between services that work only on one host."""
+    for name, service in config.services.items():
+        modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
+        ties = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
+        ties += [("volumes_from", each.partition(":")[0]) for each in service.volumes_from]
+        ties += [("links", each.partition(":")[0]) for each in service.links]
+        contexts = (service.build or {}).get("additional_contexts", {}).values()
+        ties += [
+            ("additional_contexts", each.partition(":")[2])
+            for each in contexts
+            if each.startswith("service:")
+        ]
+        for key, other in ties:
+            if name in here and other in config.services and other not in here:
+                raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
+
+
+def split_volumes(config: Config, here: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each volume or folder that a service writes, and that two hosts would use."""
+    mounts = [(name, each) for name, service in config.services.items() for each in service.volumes]
+    for source in sorted({each.source for _, each in mounts if each.source and not each.read_only}):
+        users = {name in here: name for name, each in mounts if each.source == source}
+        if len(users) == 2:
+            yield f"{users[True]!r} and {users[False]!r} no longer share {source}: each host has its own"
+
+
+def split_addresses(config: Config, here: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each service in the host's network that loses the fixed addresses of others."""
+    fixed = [
+        name
+        for name, service in config.services.items()
+        if any({"ipv4_address", "ipv6_address"} & {*(end or ())} for end in service.networks.values())
+    ]
+    for name in (name for name, service in config.services.items() if service.network_mode == "host"):
+        if apart := ", ".join(other for other in fixed if (other in here) != (name in here)):
+            yield f"{name!r} has network_mode host, so it can't reach {apart} on another host"
+
+
+def check_files(folder: ProjectFolder, project: str, containers: Sequence[Container]) -> None:
+    """Refuse a forgotten `--project-name` or `--file`. A fresh folder has its own copy of each file."""
+    known = {os.path.realpath(each) for each in folder.files}
+    own = [each for each in containers if each.project == project]
+    for other in () if own or folder.project_name else containers:
+        if known <= {*map(os.path.realpath, other.files)}:
+            raise Invalid(
+                f"these files run as project {other.project!r}",
+                f"add '--project-name {other.project}', or '--project-name {project}' for a second copy",
+            )
+    for container in own:
+        for file in map(Path, container.files):
+            copy = folder.files[0].parent / os.path.relpath(file, container.folder or file.parent)
+            if (
+                copy.exists()
+                and not is_override(copy)
+                and known.isdisjoint(map(os.path.realpath, (file, copy)))
+            ):
+                raise Invalid(
+                    f"container {container.name} was created from {file}",
+                    "name all its files by -f, or run 'docker compose up -d --force-recreate' first",
+                )
+
+
+def check_variables(config: Config, own: Iterable[Container]) -> None:
+    """Refuse to recreate containers with other variables: sudo drops those of the user's shell."""
+    for container in (each for each in own if each.is_running):
+        for name, value in config.services[container.service].environment.items():
+            has = container.environment.get(name, "").replace("$", "$$")
+            if value is not None and value != has and not name.startswith("COMPOSE_"):
+                raise Invalid(
+                    f"container {container.name} would get another value of {name}",
+                    "set the variables that it was started with, or run 'docker compose up -d' first",
+                )
+
+
+def check_strangers(networks: Collection[str], others: Iterable[Container]) -> None:
+    """Refuse to replace a network under a container that the move would not create again."""
+    for container in others:
+        for network in sorted(container.networks.intersection(networks)):
+            raise Invalid(
+                f"container {container.name} is in network {network}, but is no service of the project",
+                f"remove it, or run 'docker network disconnect {network} {container.name}'",
+            )
+
+
+async def check_labels(config: Config, networks: Collection[str], intent: Intent) -> list[str]:
+    """Refuse labels that the agent would refuse in these networks of Docker's, and return its warnings."""
+    warnings: list[str] = []
+    for name, service in config.services.items():
+        ends = [end or {} for key, end in service.networks.items() if config.networks[key].name in networks]
+        if not ends and not service.network_mode.startswith("service:"):
+            continue
+        given = {key: value.replace("$$", "$") for key, value in service.labels.items()}
+        try:
+            settings = labels.read(given)
+            for group in settings.groups:
+                await intent.groups.get(group)
+            _check_features(config, name, settings)
+        except (Invalid, NotFound) as error:
+            raise Invalid(f"service {name!r}: {error}") from None
+        findings = [*labels.without_effect(given), *labels.warnings(settings)]
+        findings += (
+            f"Docker may number interface {interface!r} anew: choose a name that ends in 0"
+            for interface in filter(None, (end.get("interface_name") for end in ends))
+            if interface != f"{interface_prefix(interface)}0"
+        )
+        warnings += (f"service {name!r}: {finding}" for finding in findings)
+    return warnings
+
+
+def _check_features(config: Config, name: str, settings: labels.ContainerSettings) -> None:
+    service = config.services[name]
+    for label, text in settings.of_features:
+        ports = [*exposed_ports(config.image_of(name)), *service.expose]
+        ports += (f"{port.get('target')}/{port.get('protocol', 'tcp')}" for port in service.ports)
+        numbers = (str(port).removesuffix("/tcp") for port in ports)
+        exposed = tuple(sorted({int(number) for number in numbers if number.isdecimal()}))
+        labels.feature_label(label).check(text, replace(settings, exposed=exposed))

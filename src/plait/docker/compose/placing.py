@@ -1,0 +1,104 @@
+"""The application that a move stores, from the stored one and the project's files. Pure."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from msgspec.structs import replace
+
+from plait.docker.compose import grants
+from plait.docker.compose.client import Config
+from plait.frontends.engines import labels
+from plait.model.applications import Application, ApplicationService, Mode
+
+
+class Choice(Enum):
+    """The meaning of the services that a move names."""
+
+    AS_BEFORE = auto()
+    ALL = auto()
+    EXACTLY = auto()
+    ADD = auto()
+    REMOVE = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Placement:
+    """A move on `host`. It is a function of the stored application, which other hosts change meanwhile.
+
+    `networks`: the names in Plait by those in Docker. `runs_on`: by service, the other hosts that run it.
+    `present`: the services that have containers here. `in_folder`: those that the override file names; None
+    without that file.
+    """
+
+    config: Config
+    host: str
+    choice: Choice
+    named: frozenset[str]
+    networks: Mapping[str, str]
+    runs_on: Mapping[str, Collection[str]]
+    present: frozenset[str]
+    in_folder: Collection[str] | None
+
+    def __call__(self, stored: Application) -> Application:
+        known = stored.with_services(
+            (*stored.services, *(self._described(stored, name) for name in self._all))
+        )
+        # A forgotten file must not end the guard of a service that still has its container here.
+        orphans = stored.services_of(self.host) & self.present - self._all
+        chosen = self._chosen(stored, known)
+        is_default = self.host in stored.default_hosts and self.choice is not Choice.EXACTLY
+        here = self._all if chosen is None else chosen & self._all
+        placed = known.with_host(self.host, here | orphans, is_default=is_default or chosen is None)
+        return placed.with_services(each for each in placed.services if each.hosts or each.name in self._all)
+
+    @property
+    def _all(self) -> set[str]:
+        return set(self.config.services)
+
+    def _chosen(self, stored: Application, known: Application) -> set[str] | None:
+        """Return this host's services; None for all, also for future ones."""
+        is_known = self.host in stored.hosts
+        refused = {service.name for service in known.services if service.is_refused_on(self.host)}
+        before = known.services_of(self.host) if is_known else {*self.present} - refused
+        match self.choice:
+            case Choice.ALL:
+                return None
+            case Choice.EXACTLY:
+                return {*self.named}
+            case Choice.ADD:
+                return before | self.named
+            case Choice.REMOVE:
+                return before - self.named
+            case Choice.AS_BEFORE:
+                is_unsplit = self.in_folder is not None and not self.in_folder and not refused
+                return before if is_known and not is_unsplit else {*(self.in_folder or ())} or None
+
+    def _described(self, stored: Application, name: str) -> ApplicationService:
+        """Return a service as the files have it. A new one belongs where it runs."""
+        service = self.config.services[name]
+        docker_names = (self.config.networks[key].name for key in service.networks)
+        networks = tuple(sorted(filter(None, map(self.networks.get, docker_names))))
+        hosts = self.runs_on.get(name) or (() if name in self.named else stored.default_hosts)
+        return replace(
+            stored.service_named(name) or ApplicationService(name=name).at(hosts),
+            mode=_mode(self.config, name, has_port=bool(networks)),
+            networks=networks,
+            groups=labels.read_groups(service.labels) if networks else (),
+            grant=grants.of_service(self.config, name) if networks else None,
+        )
+
+
+def _mode(config: Config, name: str, *, has_port: bool) -> Mode:
+    """Compose has no word for a job. So a server is a service that restarts, or that has clients."""
+    service = config.services[name]
+    awaited = {
+        each.depends_on[name].get("condition") for each in config.services.values() if name in each.depends_on
+    }
+    if service.profiles or 0 in (service.scale, service.deploy.get("replicas")):
+        return Mode.OPTIONAL
+    has_clients = awaited or service.ports or service.healthcheck
+    is_server = service.restart in ("always", "unless-stopped") or (has_clients and service.restart != "no")
+    if "service_completed_successfully" in awaited or not is_server:
+        return Mode.JOB
+    return Mode.SERVER if has_port else Mode.UNSEEN

@@ -1,0 +1,11 @@
+"""This host's containers. The plugin's calls name no container, so the agent also follows Docker's events.
+
+follower        follows the events, and inspects containers
+describing      an inspected container as the record that all engines share
+roster          containers until they are removed: their groups, addresses and services
+leftovers       endpoints and networks that Docker has lost in a crash
+dns_servers     containers with DNS servers of their own
+placement       the guard that refuses an application's services of other hosts
+service_labels  labels of a swarm's services, for the hosts of their tasks
+refused         starts that have failed, and their repetition
+"""

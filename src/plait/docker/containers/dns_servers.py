@@ -1,0 +1,157 @@
+"""Tells the resolver what Docker's own resolver knows of each container: names, networks and DNS servers.
+
+On a host without an agent, Docker answers first, and passes unknown names to the container's servers. It asks
+the next one after REFUSED or SERVFAIL, and takes NXDOMAIN as final. With the option `ndots` it passes on no
+name without a dot. Source: moby 20.10 to 29, libnetwork/resolver.go.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+
+from plait.agent.frontend import Site
+from plait.docker.driver.networks import DockerNetworks
+from plait.docker.engine import Container, DockerEngine, EndpointSettings, ListedNetwork
+from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
+from plait.model.entities import Endpoint, OtherNames, Port
+from plait.model.fault_kinds import NO_REMOTE_NAMES
+from plait.model.faults import Fault
+from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
+from plait.model.view.lens import Lens
+from plait.model.view.records import Change, Key
+
+COMPONENT = "container names"
+_DEFAULT_BRIDGE = "bridge"
+"""Docker resolves no names in this network."""
+
+
+class DnsServers:
+    """Keeps a `ContainerDns` in the view for each running container, also outside Plait's networks."""
+
+    def __init__(self, site: Site, networks: DockerNetworks, engine: DockerEngine) -> None:
+        self._site = site
+        self._networks = networks
+        self._engine = engine
+        self._has_agent = site.ask_docker is None
+        self._listed: dict[str, ListedNetwork] = {}
+        self._problems: dict[str, Fault] = {}
+        """By port id: why its container would not find the names of other hosts."""
+        self._reported: list[Fault] = []
+        site.engine.on_dirty(self._view_changed)
+
+    def keep(self, running: Collection[str]) -> None:
+        """Forget all containers but these (ids)."""
+        ended = [known.id for known in self._site.engine.view.all(ContainerDns) if known.id not in running]
+        self._site.engine.change(Change(ContainerDns, id, None) for id in ended)
+
+    async def note(self, id: str, container: Container | None) -> None:
+        """Note the inspection of any container. Raises as `DockerEngine`, and StoreError."""
+        record = None
+        if container is not None and container.joined and self._has_agent:
+            networks = await self._searched_networks(container)
+            upstream = self._upstream(container, (joined.network for joined in networks))
+            namespace = container.network_settings.sandbox_key
+            record = ContainerDns(id, namespace, networks, upstream, container.has_net_admin)
+        if record != self._site.engine.view.get(ContainerDns, id):
+            self._site.engine.change([Change(ContainerDns, id, record)])
+
+    async def _searched_networks(self, container: Container) -> tuple[JoinedNetwork, ...]:
+        """Return a container's networks in the order that bridges would have: moby, `Endpoint.Less`."""
+        if any(endpoint.network_id not in self._listed for endpoint in container.joined):
+            self._listed = {network.id: network for network in await self._engine.networks()}
+        ranked = {}
+        for endpoint in container.joined:
+            if (listed := self._listed.get(endpoint.network_id)) is None:
+                continue
+            ours = await self._networks.find(listed.id)
+            joined = _joined(container, endpoint, listed, "" if ours is None else ours.network)
+            has_gateway = endpoint.gateway or endpoint.gateway_v6 or (ours and ours.has_docker_gateway)
+            gateways = len(joined.ips) if has_gateway and not listed.internal else 0
+            ranked[not joined.is_of_swarm, -endpoint.gw_priority, listed.internal, -gateways, listed.name] = (
+                joined
+            )
+        return tuple(ranked[rank] for rank in sorted(ranked))
+
+    def _upstream(self, container: Container, networks: Iterable[str]) -> Upstream | None:
+        if not (servers := container.host_config.dns):
+            return None
+        return Upstream.PLAIT if self._resolvers(networks).issuperset(servers) else Upstream.OWN
+
+    async def follow(self, container: Container, ports: Sequence[Port]) -> None:
+        """Prepare a container's ports for the queries that Docker passes on. Raises NotFound, StoreError."""
+        has_own = self._upstream(container, (port.network for port in ports)) is Upstream.OWN
+        wanted = OtherNames.REFUSE if has_own else OtherNames.FORWARD
+        reason = (
+            "" if self._has_agent else _loopback_problem(container, ports) or self._ndots_problem(container)
+        )
+        for port in ports:
+            if port.other_names is not wanted:
+                await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
+            if reason and self._site.config.dns:
+                self._problems[port.id] = NO_REMOTE_NAMES(container=container.title, reason=reason)
+            else:
+                self._problems.pop(port.id, None)
+        self._report()
+
+    def _resolvers(self, ids: Iterable[str]) -> set[str]:
+        """Return the addresses at which these networks reach Plait's resolver."""
+        lens = Lens(self._site.engine.view)
+        networks = filter(None, map(lens.network, ids))
+        of_subnets = (
+            resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id)
+        )
+        return {*RESOLVERS, *filter(None, of_subnets)}
+
+    def _ndots_problem(self, container: Container) -> str:
+        zone, config = self._site.config.dns_zone, container.host_config
+        has_ndots = any(option.startswith("ndots:") for option in config.dns_options or ())
+        if zone in (config.dns_search or ()) or not has_ndots:
+            return ""
+        return f"because of its option ndots: start it with '--dns-search {zone}' (Compose's dns_search)"
+
+    def _view_changed(self, dirty: set[Key]) -> None:
+        if not self._problems:
+            return
+        view = self._site.engine.view
+        for key in dirty:
+            if key.kind == "port" and view.get(Port, key.id) is None:
+                self._problems.pop(key.id, None)
+        self._report()
+
+    def _report(self) -> None:
+        problems = (problem for port, problem in self._problems.items() if self._has_other_hosts(port))
+        if (faults := list(dict.fromkeys(problems))) != self._reported:
+            self._reported = faults
+            self._site.engine.faults.set_component(COMPONENT, faults)
+
+    def _has_other_hosts(self, id: str) -> bool:
+        """Whether the network of a port has endpoints on other hosts."""
+        view = self._site.engine.view
+        port = view.get(Port, id)
+        members = () if port is None else view.members("endpoints", port.network).values()
+        return any(isinstance(endpoint, Endpoint) and endpoint.host != view.host for endpoint in members)
+
+
+def _joined(
+    container: Container, endpoint: EndpointSettings, listed: ListedNetwork, network: str
+) -> JoinedNetwork:
+    names = container.title, *(endpoint.aliases or ()), *(endpoint.dns_names or ())
+    # A link is CONTAINER, CONTAINER:ALIAS or /CONTAINER:/CLIENT/ALIAS.
+    links = ([part.rpartition("/")[2] for part in link.lower().split(":")] for link in endpoint.links or ())
+    return JoinedNetwork(
+        id=listed.id,
+        name=listed.name,
+        network=network,
+        names=() if listed.name == _DEFAULT_BRIDGE else tuple(dict.fromkeys(map(str.lower, names))),
+        ips=tuple(filter(None, (endpoint.address, endpoint.address_v6))),
+        links=tuple((parts[-1], parts[0]) for parts in links),
+        is_internal=listed.internal,
+        is_of_swarm=listed.scope == "swarm",
+    )
+
+
+def _loopback_problem(container: Container, ports: Sequence[Port]) -> str:
+    """Return the problem of a container whose queries pass no port."""
+    if not (servers := container.host_config.dns) or not servers[0].startswith(("127.", "::1")):
+        return ""
+    has_v4 = any(":" not in address for port in ports for address in port.ips)
+    ours, first = any_resolver(version=4 if has_v4 else 6), servers[0]
+    return f"because it asks {first} first: start it with '--dns {ours} --dns {first}' (Compose's dns)"

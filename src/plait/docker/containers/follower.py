@@ -1,0 +1,385 @@
+"""Following this host's containers: their names and labels take effect, and their problems are reported.
+
+    dockerd answers   --> every container is inspected
+    an event          --> its container is inspected
+    a refused start   --> every container that does not run is inspected
+
+Rule 1: an event only names the container to inspect. A failed inspection is repeated, and is a problem of the
+host until it succeeds.
+Rule 2: Docker does not answer the inspection of a container that hangs, for example on a dead NFS server. The
+request stays open, because another one would hang, too.
+"""
+
+import asyncio
+from contextlib import aclosing, suppress
+from typing import Any, NamedTuple
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.docker.containers.describing import Describer, is_labelled, lacks_default_route, member_of
+from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.leftovers import Leftovers
+from plait.docker.containers.placement import MovedProject, PlacementGuard
+from plait.docker.containers.refused import RefusedStarts
+from plait.docker.containers.roster import Roster, RosterEntry
+from plait.docker.containers.service_labels import SERVICE_ID, ServiceLabels
+from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
+from plait.docker.driver.networks import DockerNetworks
+from plait.docker.driver.published import PublishedPorts
+from plait.docker.driver.starting import StartingContainers
+from plait.docker.engine import Container, DockerEngine, DockerEvent
+from plait.frontends.attachments import Attachments
+from plait.frontends.engines import labels
+from plait.frontends.engines.containers import Member, problem_of
+from plait.frontends.plugging import read_call
+from plait.intent import IntentError, NotFound
+from plait.model import fault_kinds
+from plait.model.entities import FixedAddress
+from plait.model.faults import Fault
+from plait.model.services import Readiness
+from plait.model.view.records import Key
+from plait.net.unix_http import HttpError
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.api import StoreError
+from plait.store.follow import Changes, Full, follow
+
+log = structlog.get_logger("plait.docker")
+
+HUNG_AFTER_S = 45.0
+"""An inspection also waits for a start, in which Docker may wait 30 s for a plugin."""
+_ENGINE = "Docker engine"
+_TROUBLE = (OSError, HttpError, msgspec.DecodeError)
+
+
+class _Guest(NamedTuple):
+    """A labelled container in the network namespace of `owner` (an id)."""
+
+    owner: str
+    member: Member
+    labels: tuple[str, ...] = ()
+
+
+class ContainerFollower:
+    """Inspects this host's containers, applies their names and labels, and reports their problems."""
+
+    def __init__(
+        self,
+        site: Site,
+        attachments: Attachments,
+        networks: DockerNetworks,
+        endpoints: DockerEndpoints,
+        service_labels: ServiceLabels,
+        starting: StartingContainers,
+        refused: RefusedStarts,
+        published: PublishedPorts,
+        roster: Roster,
+    ) -> None:
+        self._site = site
+        self._attachments = attachments
+        self._networks = networks
+        self._service_labels = service_labels
+        self._engine = DockerEngine.of(site)
+        self._refused = refused
+        self._published = published
+        self._starting = starting
+        self._roster = roster
+        self._endpoints = endpoints
+        self._reconciler = attachments.containers
+        self._queue = attachments.containers.queue
+        self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
+        self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler)
+        self._dns_servers = DnsServers(site, networks, self._engine)
+        self.guard = PlacementGuard(site, self._engine, self._queue)
+        self.guard.on_change = self._judge_again
+        self._running: dict[str, Container] = {}
+        """The last inspection of each running container or guest."""
+        self._started: set[str] = set()
+        """The containers that run, as the events say. Inspections follow later."""
+        self._titles: dict[str, str] = {}
+        """The names of containers, for those that Docker does not let the agent inspect."""
+        self._signals: dict[str, set[int]] = {}
+        """The signals that each container has received since its start. An inspection does not show them."""
+        self._guests = {
+            member.id: _Guest(id, member)
+            for id, record in self._reconciler.containers.items()
+            for member in record.members[1:]
+        }
+        """They begin as recorded, or an owner that is inspected first would lose their labels."""
+        refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
+        site.engine.on_dirty(self._view_changed, endpoints=False)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        await self._site.engine.gate.opened()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._read_events())
+            group.create_task(self._follow_services())
+
+    async def note_move(self, request: dict[str, Any]) -> None:
+        """Answer the call of `plait docker move`. Raises NotNow."""
+        self.guard.put(read_call("moved", request, MovedProject))
+
+    def _judge_again(self) -> None:
+        for id in self._running:
+            self._inspect_later(id)
+        self._queue.repeat_reported()
+
+    async def _read_events(self) -> None:
+        """For ever: read Docker's events and note the containers to inspect."""
+        async for retry in Retry():
+            try:
+                async with aclosing(self._engine.events()) as events:
+                    async for event in events:
+                        if event is None:
+                            self._starting.has_started = True
+                            await self._inspect_all()
+                            self._site.engine.faults.clear(_ENGINE)
+                            retry.succeeded()
+                        elif event.container is not None:
+                            self._on_event(event.container, event)
+                        elif (event.kind, event.action) == ("network", "create"):
+                            self._networks.know(await self._engine.networks())
+                        elif event.kind == "service":
+                            self._service_labels.write_later()
+                log.info("Docker has ended, waiting for it")
+            except (*_TROUBLE, StoreError) as error:
+                log.debug("Docker can't be followed, trying again", reason=str(error))
+                if isinstance(error, StoreError):
+                    self._site.engine.faults.clear(_ENGINE)
+                    if retry.is_new("the store is unavailable"):
+                        self._queue.add("", self._inspect_stopped)
+                else:
+                    await self._report_silence(error)
+            self._starting.has_started = False
+            self._leftovers.abandon()
+            self._networks.settle()
+            self._signals.clear()  # Events are missed, so their containers may start again.
+
+    async def _report_silence(self, error: Exception) -> None:
+        """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
+        faults = self._site.engine.faults
+        with suppress(OSError):
+            if await self._attachments.keys(PREFIX):
+                faults.set(_ENGINE, fault_kinds.DOCKER_SILENT(error=error))
+            else:
+                faults.clear(_ENGINE)
+
+    def _on_event(self, id: str, event: DockerEvent) -> None:
+        if event.kind == "network" and id not in self._started:
+            return  # The event of its start follows, or that of its end has come.
+        if event.kind == "container" and "name" in event.actor.attributes:
+            self._titles[id] = event.actor.attributes["name"]
+        if event.action == "destroy":
+            self._roster.put(id, None)  # At once, because its successor may need its address.
+        if event.action in ("start", "die", "destroy"):
+            (self._started.add if event.action == "start" else self._started.discard)(id)
+            self._signals.pop(id, None)
+        elif event.signal is not None:
+            self._signals.setdefault(id, set()).add(event.signal)
+            self._drain(id)
+        self._inspect_later(id)
+
+    def _drain(self, id: str) -> None:
+        """Drain a container that has received its stop signal, because its inspection may take too long."""
+        record = self._reconciler.record(self._guests[id].owner if id in self._guests else id)
+        if record and id in self._running and self._readiness(self._running[id]) is Readiness.STOPPING:
+            members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
+            self._reconciler.put_later(replace(record, members=tuple(members)))
+
+    def _readiness(self, container: Container) -> Readiness:
+        if not container.state.is_healthy:
+            return Readiness.UNREADY
+        is_stopping = not container.stop_signals.isdisjoint(self._signals.get(container.id, ()))
+        return Readiness.STOPPING if is_stopping else Readiness.READY
+
+    def _view_changed(self, dirty: set[Key]) -> None:
+        """Inspect the containers that have lost a port, or for which a changed router may be a problem."""
+        gone = {key.id for key in dirty if key.kind == "port" and not self._site.own.records.port(key.id)}
+        has_new_routes = any(key.kind == "router" for key in dirty)
+        for id, record in self._reconciler.containers.items() if gone or has_new_routes else ():
+            has_lost_port = any(endpoint.port in gone for endpoint in record.endpoints)
+            if id in self._running and (
+                has_lost_port or (has_new_routes and lacks_default_route(self._running[id]))
+            ):
+                self._inspect_later(id)
+
+    async def _follow_services(self) -> None:
+        """For ever: inspect all tasks again when labels of services have changed."""
+        async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
+            async for event in events:
+                if isinstance(event, Full | Changes):
+                    for id in [id for id, task in self._running.items() if SERVICE_ID in task.labels]:
+                        self._inspect_later(id)
+
+    def _inspect_later(self, id: str) -> None:
+        self._queue.add(id, self._inspect)
+
+    # -- several containers
+
+    async def _inspect_all(self) -> None:
+        search = await self._leftovers.existing()
+        self._service_labels.write_later()
+        self._networks.know(await self._engine.networks())
+        listed = await self._engine.containers()
+        self._titles = {container.id: container.title for container in listed}
+        self._started = {container.id for container in listed if container.state in ("running", "paused")}
+        self._dns_servers.keep(self._started)
+        self._leftovers.begin(search, self._titles)
+        recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
+        for id in {
+            *self._titles,
+            *recorded,
+            *self._running,
+            *self._guests,
+            *self._refused.losses,
+            *self._roster.entries,
+        }:
+            self._inspect_later(id)
+        self._queue.add("", self._keep_in)
+        self._queue.add("", self._note_root)
+
+    async def _note_root(self, _: str) -> bool:
+        if self._starting.has_started:
+            self._roster.note_root(await self._engine.root())
+        return True
+
+    async def _inspect_stopped(self, _: str) -> bool:
+        """Find the containers of refusals. This needs neither the store nor a replica."""
+        for container in await self._engine.containers():
+            if container.state != "running":
+                self._inspect_later(container.id)
+        return True
+
+    async def _keep_in(self, _: str) -> bool:
+        """Report the internal networks that have egress."""
+        leaks = []
+        for docker in await self._networks.all():
+            try:
+                await self._networks.keep_in(docker)
+            except IntentError as error:
+                log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
+                leaks.append(
+                    fault_kinds.INTERNAL_EGRESS(
+                        network=docker.id[:12], reason=error.problem, remedy=error.way_out
+                    )
+                )
+        self._site.engine.faults.set("internal networks", *leaks)
+        return True
+
+    # -- one container
+
+    async def _inspect(self, id: str) -> bool:
+        """Inspect a container, apply what has changed, and report what it asks for and does not have."""
+        search, began_at = self._leftovers.search, asyncio.get_running_loop().time()
+        try:
+            with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
+                container = await self._engine.container(id)
+            await self._leftovers.note(id, container, search)
+            problems = await self.guard.follow(id, container)
+            if refusal := self._refused.follow(id, container):
+                problems += refusal
+                # Without a replica, the rest fails until the store is back.
+                self._queue.report(id, self._inspect, problems)
+            problems += await self._apply(id, container, began_at)
+        except _TROUBLE as error:
+            if self._starting.has_started:
+                self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])
+                raise
+            # `_read_events` reports that Docker has ended, and inspects all containers when it is back.
+            container, problems = None, []
+        self._queue.report(id, self._inspect, problems)
+        if container is None:
+            self._titles.pop(id, None)
+        # If Docker gives up a restart, it sends no event.
+        return container is None or container.state.status != "restarting"
+
+    def _failure(self, id: str, reason: str) -> str:
+        name = repr(self._titles[id]) if id in self._titles else id[:12]
+        return (
+            f"container {name} can't be inspected ({reason}), so its names and labels are not applied: "
+            f"check that 'docker inspect {id[:12]}' works"
+        )
+
+    async def _apply(self, id: str, container: Container | None, inspected_at: float) -> list[Fault | str]:
+        """Put an inspection in force, and return its problems. Raises StoreError, and as `DockerEngine`."""
+        before = self._running.pop(id, None)
+        if container is not None and container.state.running:
+            self._running[id] = container
+        await self._dns_servers.note(id, container)
+        await self._note_guest(id, container)
+        self._roster.put(id, None if container is None else await self._roster_entry(container))
+        if container is None or container.owner is not None or not container.state.running:
+            self._reconciler.forget(id)
+            return []
+        if (of_service := await self._service_labels.of(container.labels)) is None:
+            # A new one is closed meanwhile; one that runs stays as it is.
+            reason = "no manager of its swarm could read its service's labels yet"
+            return [f"container {container.title!r} waits: {reason}"]
+        member = member_of(container, of_service, self._readiness(container))
+        sharing = [_Guest(id, member, (*container.labels, *of_service))]
+        sharing += (guest for guest in self._guests.values() if guest.owner == id)
+        record, described = await self._describer.describe(
+            container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
+        )
+        described += await self._published.follow(
+            container, record, self._reconciler.record(id), inspected_at
+        )
+        if not record.endpoints:
+            self._reconciler.forget(id)
+        elif record != self._reconciler.record(id) or container != before:
+            await self._reconciler.put(record)
+        ports = filter(None, (self._site.own.records.port(endpoint.port) for endpoint in record.endpoints))
+        with suppress(NotFound):
+            await self._dns_servers.follow(container, list(ports))
+        if described or not await self._describer.is_outside(container):
+            return [text if isinstance(text, Fault) else problem_of(member, text) for text in described]
+        return [
+            problem_of(guest.member, f"is in no network of Plait's, so label {ours[0]} has no effect")
+            for guest in sharing
+            if (ours := [name for name in guest.labels if name in labels.ALL])
+        ]
+
+    async def _roster_entry(self, container: Container) -> RosterEntry | None:
+        guest, before = self._guests.get(container.id), self._roster.entries.get(container.id)
+        owner = self._roster.entries.get(guest.owner) if guest else None
+        addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
+        for name, joined in container.network_settings.networks.items():
+            if docker := await self._networks.find(
+                self._networks.names.get(name) or joined.network_id or name
+            ):
+                port = await self._endpoints.port(joined.endpoint_id) if joined.endpoint_id else None
+                last = before.addresses.get(docker.network, ()) if before else ()
+                addresses[docker.network] = port.addresses if port else last
+        is_task = SERVICE_ID in container.labels
+        if not addresses or (is_task and not container.state.running):
+            return before if addresses else None  # A removed service's labels are gone before its tasks.
+        if (of_service := await self._service_labels.of(container.labels)) is None:
+            return before
+        member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
+        return RosterEntry(member, labels.workload_of(container.labels, container.title), addresses)
+
+    async def _note_guest(self, id: str, container: Container | None) -> None:
+        """Note whether a container is a labelled guest, and have its present and former owner inspected."""
+        before, owner = self._guests.get(id), None
+        if container is not None and container.owner and is_labelled(container):
+            owner = await self._owner_of(container)
+        if container is not None and owner is not None:
+            member = member_of(container, {}, self._readiness(container))
+            self._guests[id] = _Guest(owner.id, member, tuple(container.labels))
+        else:
+            self._guests.pop(id, None)
+        for guest in filter(None, (before, self._guests.get(id))):
+            self._inspect_later(guest.owner)
+
+    async def _owner_of(self, guest: Container) -> Container | None:
+        """Return the container that has a guest's network namespace. A guest may name another guest."""
+        owner: Container | None = guest
+        seen = {guest.id}
+        while owner is not None and owner.owner is not None and owner.owner not in seen:
+            seen.add(owner.owner)
+            owner = await self._engine.container(owner.owner)
+        return owner if owner is not None and owner.owner is None else None

@@ -1,0 +1,243 @@
+"""The guard of applications: a service that belongs to other hosts does not start on this one.
+
+Rule 1: the replica decides, so no manager is needed. It is read again before a refusal, if the store answers.
+Rule 2: the driver refuses the start. A container that it could not judge, because Docker did not name it or
+did not ask, is stopped at its inspection.
+Rule 3: a changed record stops no container that runs already, because the record may be an old backup's.
+Rule 4: `docker compose run` works on every host.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import PurePath
+from typing import NamedTuple
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.frontend import Site
+from plait.docker.engine import Container, DockerEngine, ListedContainer
+from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
+from plait.intent import IntentError
+from plait.intent.cluster.applications import container_ports
+from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.checks import Invalid
+from plait.model.docker import OVERRIDE_FILE, DockerNetwork
+from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.fault_kinds import SERVICE_MISPLACED
+from plait.model.faults import Fault
+from plait.net.unix_http import HttpError
+from plait.store import keys
+
+log = structlog.get_logger("plait.docker")
+
+_NOTES = "moved project"
+_LABEL = "com.docker.compose."
+_ANSWERS_WITHIN_S = 10.0
+
+
+class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A Compose project that `plait docker move` has moved on this host.
+
+    `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
+    `services`: those that need that version's override file, without which they return to a bridge.
+    """
+
+    project: str
+    folder: str
+    services: tuple[str, ...]
+    placed_in: str = ""
+
+
+class _Composed(NamedTuple):
+    """The origin of a container. `project` is "" unless `docker compose up` has created it."""
+
+    project: str
+    service: str
+    has_override: bool
+
+
+def _composed(labels: Mapping[str, str] | None) -> _Composed:
+    project, service, is_one_off, files = (
+        (labels or {}).get(_LABEL + suffix, "")
+        for suffix in ("project", "service", "oneoff", "project.config_files")
+    )
+    has_override = any(PurePath(file).name == OVERRIDE_FILE for file in files.split(","))
+    return _Composed(project if is_one_off == "False" else "", service, has_override)
+
+
+class _Refusal(NamedTuple):
+    """The hosts of a service, and the time of day since which this host refuses it."""
+
+    hosts: str
+    since: float
+
+
+class PlacementGuard:
+    """Judges this host's containers. `on_change` is called when a verdict may have changed."""
+
+    def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue) -> None:
+        self.on_change: Callable[[], None] = lambda: None
+        self.on_records: Callable[[], None] = lambda: None
+        """Is called when the result of `split_by_file` may have changed."""
+        self._site, self._engine, self._queue = site, engine, queue
+        self._host, self._records = site.config.host, site.own.records
+        self._moved = self._records.notes(_NOTES, MovedProject)
+        self._projects: dict[str, str] = {}
+        """The projects of this host's Docker networks, by Docker's ids."""
+        self._refusals: dict[tuple[str, str, str], _Refusal] = {}
+        """By project, application and service."""
+        self._stopped: dict[str, list[str]] = {}
+        """The containers of rule 2 by id, with the projects of their networks."""
+        self._read_records()
+        self._records.watchers.append(self._records_changed)
+        for moved in self._moved.values():
+            queue.add(moved.project, self._take_over)
+
+    def put(self, moved: MovedProject) -> None:
+        """Note a move, or a move back."""
+        self._records.note(_NOTES, moved.project, moved if moved.services or moved.placed_in else None)
+        self._moved = self._records.notes(_NOTES, MovedProject)
+        self._queue.add(moved.project, self._take_over)
+        self._read_records()
+        self.on_change()
+
+    def split_by_file(self) -> dict[str, Application]:
+        """Return the applications with other hosts that an earlier release has moved here, by name."""
+        stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
+        return {application.name: application for application in stored if application.hosts - {self._host}}
+
+    async def check_start(self, docker: DockerNetwork, endpoint: str) -> None:
+        """Raise Invalid if an endpoint is that of another host's service. Raises StoreError, too."""
+        await self._site.own.loaded()
+        if not any(project == docker.project for project, _, _ in self._refusals):
+            return
+        if (starting := await self._refused_at(docker, endpoint)) is None:
+            return
+        await self._site.own.refresh()
+        if refusal := self._refusal(origin := _composed(starting.labels), [docker.project]):
+            raise Invalid(
+                f"service {origin.project}/{origin.service} belongs to {refusal.hosts}, not to {self._host}",
+                "run 'plait docker move' in the project's folder, which starts only this host's services",
+            )
+
+    async def follow(self, id: str, container: Container | None) -> list[Fault | str]:
+        """Return the problems of an inspected container, and stop it by rule 2. Raises as `DockerEngine`."""
+        if container is None:
+            self._stopped.pop(id, None)
+            return []
+        origin = _composed(container.labels)
+        named = {"container": container.title, "workload": f"{origin.project}/{origin.service}"}
+        if not container.state.running:
+            refusal = self._refusal(origin, self._stopped.get(id, ()))
+            return [SERVICE_MISPLACED(state="was stopped", hosts=refusal.hosts, **named)] if refusal else []
+        moved = self._moved.get(origin.project)
+        projects = [self._projects.get(joined.network_id, "") for joined in container.joined]
+        is_on_plait = bool(projects) and all(projects)
+        projects.append(moved.placed_in if moved else "")
+        if moved and not moved.placed_in:
+            self._queue.add(moved.project, self._take_over)
+        if self._refusal(origin, projects):
+            await self._site.own.refresh()
+        if refusal := self._refusal(origin, projects):
+            if (started_at := container.state.started_at) and started_at.timestamp() > refusal.since:
+                log.info("another host's service is stopped", container=container.title, hosts=refusal.hosts)
+                self._stopped[id] = projects
+                with suppress(HttpError):  # A relay passes no such request on.
+                    await self._engine.stop(id)
+            return [SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)]
+        if moved and origin.service in moved.services and not origin.has_override:
+            application = self._application(moved)
+            if not (is_on_plait and application and origin.service in application.services_of(self._host)):
+                return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
+        return []
+
+    def _application(self, moved: MovedProject) -> Application | None:
+        stored = self._records.find_all(Application, keys.placement.prefix())
+        return next((a for a in stored if (a.project, a.name) == (moved.placed_in, moved.project)), None)
+
+    def _refusal(self, origin: _Composed, projects: Iterable[str]) -> _Refusal | None:
+        moved = self._moved.get(origin.project)
+        if moved and not moved.placed_in and origin.has_override:
+            return None  # The application lacks this host until `_take_over` has run.
+        refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
+        return next(filter(None, refusals), None)
+
+    async def _refused_at(self, docker: DockerNetwork, endpoint: str) -> ListedContainer | None:
+        """Return the container of an endpoint, if it is starting and belongs to other hosts."""
+        with suppress(*UNAVAILABLE):
+            async with asyncio.timeout(_ANSWERS_WITHIN_S):
+                refused = {
+                    listed.title: listed
+                    for listed in await self._engine.containers()
+                    if listed.state not in ("running", "paused")
+                    and self._refusal(_composed(listed.labels), [docker.project])
+                }
+                if refused:
+                    return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))
+        return None
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        if any(key.startswith((keys.DOCKER, keys.placement.prefix())) for key in changed):
+            self._read_records()
+
+    def _read_records(self) -> None:
+        dockers = self._records.find_all(DockerNetwork, keys.docker.prefix(self._host))
+        self._projects = {docker.id: docker.project for docker in dockers}
+        projects = {*self._projects.values(), *(moved.placed_in for moved in self._moved.values())} - {""}
+        self._site.own.replica.keep("applications", [keys.placement.prefix(name) for name in projects])
+        before, self._refusals = self._refusals, {}
+        for application in self._records.find_all(Application, keys.placement.prefix()):
+            for service in (each for each in application.services if each.is_refused_on(self._host)):
+                key = application.project, application.name, service.name
+                since = before[key].since if key in before else time.time()
+                self._refusals[key] = _Refusal(", ".join(service.hosts), since)
+        self.on_records()
+        if self._refusals != before:
+            self.on_change()
+
+    async def _take_over(self, name: str) -> bool:
+        """Store this host's part of a project that an earlier version has moved.
+
+        The agent can't read users' folders, so the containers that the override file allowed show the part.
+        """
+        if (moved := self._moved.get(name)) is None or moved.placed_in:
+            return True
+        here, projects = set[str](), set[str]()
+        for listed in await self._engine.containers():
+            origin = _composed(listed.labels)
+            if origin.project == name and origin.has_override and "none" not in listed.networks:
+                here.add(origin.service)
+                projects.update(self._projects.get(each.network_id, "") for each in listed.networks.values())
+        project = min(projects - {""}, default=DEFAULT_PROJECT)
+        ports = await container_ports(self._site.store, project)
+        if not here or self._moved.get(name) != moved:
+            return True  # The inspection of its next container repeats this step.
+        edit = partial(taken_over, moved=moved, host=self._host, here=here, ports=ports)
+        try:
+            await self._site.transact(project, lambda intent: intent.applications.change(name, edit))
+        except IntentError:
+            return False
+        except Invalid:
+            return True  # No application can have its name.
+        if self._moved.get(name) == moved:
+            self.put(replace(moved, placed_in=project))
+        return True
+
+
+def taken_over(
+    before: Application, moved: MovedProject, host: str, here: Collection[str], ports: Iterable[Port]
+) -> Application:
+    """Return an application with a host's services. The others are placed where they run, if they are new."""
+    running, names = running_ports(before, ports), {*moved.services, *here}
+    new = (
+        ApplicationService(name=name, hosts=tuple(hosts), mode=Mode.SERVER if hosts else Mode.OPTIONAL)
+        for name in names
+        for hosts in [hosts_of(running.get(name, ()))]
+    )
+    known = before.with_services((*new, *before.services))
+    return known.with_host(host, here, is_default=names == {*here})

@@ -1,0 +1,449 @@
+"""A container's endpoint in a Docker network is an attachment of this host.
+
+    RequestAddress     begun: address, MAC and device are claimed, and the link stands
+    CreateEndpoint     known by the endpoint's id, too
+    Join               up; Docker gets the settings of the container's end, and moves it there
+    DeleteEndpoint     taken out, with all that it had
+
+The first two calls both carry the MAC, which correlates them. From `CreateEndpoint` on the
+attachment is marked with the endpoint's id, by which all later calls name it, also to an agent that was
+restarted. From `Join` on it is Docker's to remove. Before, and without a link, it goes when its address is
+given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
+address may be another container's by then.
+
+Docker requests an address before it names the endpoint or its container. The plugin creates the port at once,
+so that the link and the address are removed together. A restarted container's former address is a preference.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from math import inf
+
+from plait.agent.frontend import Site
+from plait.docker.containers.roster import Roster
+from plait.docker.driver.networks import DockerNetworks
+from plait.docker.driver.protocol import Interface, interface_prefix
+from plait.docker.driver.routes import Sibling, plan_routes
+from plait.docker.driver.starting import StartingContainers
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
+from plait.frontends.attachments import Attachments
+from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
+from plait.frontends.publishing import network_has_egress
+from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
+from plait.intent.closing import named_groups
+from plait.intent.ports.port_spec import PortSettings
+from plait.model import addresses, checks
+from plait.model.docker import DockerNetwork, DockerPool
+from plait.model.entities import FixedAddress, OtherNames, Port
+from plait.model.host_uplink import DEVICE
+from plait.model.view.lens import Lens
+from plait.net.links import LinkUnusable, Route
+from plait.store import keys
+from plait.store.api import StoreError
+
+PREFIX = "docker/"
+"""Prefix of the names of all of Docker's attachments."""
+_NAMED = "docker-"
+"""Begins the name of a port until its container's name is known."""
+
+
+class _State(Enum):
+    BEGINNING = auto()
+    """Its port is being created."""
+    ADDRESSED = auto()
+    """It has a port, and Docker has not named the endpoint yet."""
+    CREATED = auto()
+    JOINED = auto()
+    INHERITED = auto()
+    """An earlier agent has created it. Unless it has joined, the groups in its options are lost."""
+
+
+@dataclass(slots=True)
+class _Endpoint:
+    """An attachment. `preferred`: its container's former addresses. `groups`: the ids in its options.
+
+    `interface_name`: the one in its options. `revoked_at`: when Docker last revoked its published ports.
+    `routes`: those that this agent has given it.
+    """
+
+    key: str
+    state: _State
+    port: str = ""
+    preferred: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    interface_name: str = ""
+    revoked_at: float = -inf
+    routes: list[Route] | None = None
+    has_begun: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class DockerEndpoints:
+    """The endpoints of this host's containers, by Docker's ids."""
+
+    def __init__(
+        self,
+        site: Site,
+        attachments: Attachments,
+        networks: DockerNetworks,
+        starting: StartingContainers,
+        roster: Roster,
+    ) -> None:
+        self.may_have_leftovers = True
+        """Docker's calls may have been lost, and its containers have not been inspected since."""
+        self._site = site
+        self._attachments = attachments
+        self._networks = networks
+        self._starting = starting
+        self._own = site.own
+        # While dockerd itself starts, every container is one that returns.
+        self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (
+            roster.addresses_in(id) if starting.has_started else {}
+        )
+        self._own.addresses.reserved = self._reserved
+        self._by_key: dict[str, _Endpoint] = {}
+        self._by_id: dict[str, _Endpoint] = {}
+        self._reservations: set[asyncio.Event] = set()
+        """One for each `RequestAddress` that is under way. It is set at the call's end."""
+        self._deleted: deque[str] = deque(maxlen=256)
+        """The last endpoints that Docker has deleted. An inspection from a moment ago may still list them."""
+        self._to_release: set[tuple[str, str]] = set()
+        """Addresses (network, address) of deleted endpoints, which Docker has yet to give back."""
+
+    async def remember(self) -> None:
+        """Read the endpoints' ids from the links that an earlier agent left. Raises OSError."""
+        marks = await self._attachments.keys(PREFIX)
+        for key, id in marks.items():
+            if id:
+                self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+
+    async def existing(self) -> list[str]:
+        """Return the keys of all attachments, also of calls that outlive their dockerd. Raises OSError."""
+        for has_ended in list(self._reservations):
+            await has_ended.wait()
+        for endpoint in [known for known in self._by_key.values() if known.state is _State.BEGINNING]:
+            await endpoint.has_begun.wait()
+        return list(await self._attachments.keys(PREFIX))
+
+    async def check_mtu(self, network: str) -> None:
+        """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
+        docker = await self._networks.get(network)
+        if any(":" in pool.prefix for pool in docker.pools):
+            found = await self._site.transact(
+                docker.project, lambda intent: intent.networks.get(docker.network)
+            )
+            refuse_small_mtu(self._site.engine.view, found)
+
+    async def reserve(self, pool_id: str, address: str, mac: str) -> str:
+        """Handle RequestAddress: plug in an endpoint with `address` ("": any), and return it as a CIDR.
+
+        For an address of the other family, the MAC identifies the endpoint. A repeated call gets the
+        same answer. Raises IntentError, Invalid, StoreError, LinkUnusable.
+        """
+        self._reservations.add(has_ended := asyncio.Event())
+        try:
+            return await self._reserve(pool_id, address, mac)
+        finally:
+            self._reservations.remove(has_ended)
+            has_ended.set()
+
+    async def _reserve(self, pool_id: str, address: str, mac: str) -> str:
+        docker, pool = await self._networks.with_pool(pool_id)
+        asked = str(checks.ip(address)) if address else None
+        mac = checks.mac(mac)
+        key = key_of(docker.network, mac)
+        port = await self._existing_port(key)
+        if port is None:
+            subnets = (pool.subnet,) if asked is None else ()
+            port = await self._create_port(docker, mac, (asked,) if asked else (), subnets)
+        elif self._has_endpoint(key):
+            raise _duplicate_mac(mac)
+        if (fixed := _find_address(port, pool, asked)) is None:
+            preferred = self._by_key[key].preferred if key in self._by_key else ()
+            more = PortSpec(
+                network=port.network,
+                addresses=(asked,) if asked else (),
+                subnets=() if asked else (pool.subnet,),
+                preferred=preferred,
+            )
+            port = await self._own.add_address(port, more)
+            fixed = _find_address(port, pool, asked)
+        assert fixed is not None
+        return f"{fixed.address}/{checks.prefix(pool.prefix).prefixlen}"
+
+    async def release(self, pool_id: str, address: str) -> None:
+        """Handle ReleaseAddress: remove the endpoint, unless a container has it. Raises StoreError."""
+        with suppress(NotFound):
+            docker, pool = await self._networks.with_pool(pool_id)
+            if (docker.network, address) in self._to_release:
+                self._to_release.remove((docker.network, address))
+                return
+            owner = self._own.records.items.get(keys.address(pool.subnet, address))
+            if owner is not None and (port := self._own.records.port(owner.value.decode())) is not None:
+                key = key_of(port.network, port.mac)
+                if await self._existing_port(key) is None or not self._has_joined(key):
+                    await self.detach(key)
+
+    async def create(
+        self,
+        network: str,
+        endpoint: str,
+        wanted: Interface,
+        groups: tuple[str, ...] = (),
+        interface_name: str = "",
+    ) -> Interface:
+        """Handle CreateEndpoint: record the id, and return the MAC and addresses that Docker left open.
+
+        `groups` (names) are to filter it. With another IPAM driver, its port is created only now. A repeated
+        call gets the same answer. Raises as `reserve`.
+        """
+        docker = await self._networks.get(network)
+
+        async def group_ids(intent: Intent) -> tuple[str, ...]:
+            return tuple([(await intent.groups.get(name)).id for name in groups])
+
+        filtering = await self._site.transact(docker.project, group_ids)
+        mac = checks.mac(wanted.mac_address) if wanted.mac_address else addresses.mac_of(endpoint)
+        key, id = key_of(docker.network, mac), _short_id(endpoint)
+        asked = tuple(
+            str(checks.ip(cidr.partition("/")[0])) for cidr in (wanted.address, wanted.address_v6) if cidr
+        )
+        port = await self._existing_port(key) or await self._create_port(docker, mac, asked, ())
+        is_known = self._key_of(endpoint) == key
+        if not is_known and self._has_endpoint(key):
+            raise _duplicate_mac(mac)
+        if missing := set(asked) - set(port.ips):
+            raise IntentError(
+                f"address {min(missing)} is of another network than this one",
+                "'docker network rm' the network, and create it again",
+            )
+        if not is_known:
+            try:
+                await self._attachments.mark(key, id)
+            except LinkUnusable as error:
+                raise LinkUnusable(self._own.lost.get(port.id, str(error))) from None
+        if not self._has_joined(key):
+            self._by_id[id] = self._by_key[key] = _Endpoint(
+                key, _State.CREATED, port.id, groups=filtering, interface_name=interface_name
+            )
+        chosen = {} if asked else await self._addresses_by_version(docker, port)
+        return Interface(
+            mac_address="" if wanted.mac_address else mac,
+            address=chosen.get(4, ""),
+            address_v6=chosen.get(6, ""),
+        )
+
+    async def join(self, endpoint: str, namespace: str | None, groups: tuple[str, ...]) -> Attached:
+        """Handle Join: return once it is up. `namespace` is its container's; `groups` (ids) filter it, too.
+
+        Raises NotFound, IntentError (NotUp), StoreError.
+        """
+        id, port = _short_id(endpoint), await self.port(endpoint)
+        known = self._by_id.get(id)
+        if known is None or port is None or known.state is _State.INHERITED:
+            reason = self._own.lost.get(known.port if known else "", f"endpoint {id!r} is not known here")
+            raise NotFound(reason, "start its container again")
+        begun = port
+        if known.state is not _State.JOINED:
+            # It comes up while the container's name and DNS servers become known.
+            settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
+            if known.groups or groups:
+                settings["groups"] = (*named_groups(port), *known.groups, *groups)
+            port = await self._own.intent(port.project).ports.set(port.id, **settings)
+        known.state = _State.JOINED
+        return await self._attachments.finish(known.key, port, begun=begun)
+
+    async def routes(
+        self, attached: Attached, others: AbstractSet[str | None], *, is_gateway: bool
+    ) -> list[Route]:
+        """Return the routes of an endpoint that has joined. Raises StoreError, OSError.
+
+        `others`: the Docker networks that its container may have besides (None: any).
+        """
+        view, own, siblings, on_link = self._site.engine.view, attached.port, [], list[str]()
+        for port in list(view.members("ports of namespace", own.namespace or "").values()):
+            if (
+                isinstance(port, Port)
+                and port.id != own.id
+                and (config := interface_config(Lens(view), port))
+            ):
+                known = self._by_key.get(key_of(port.network, port.mac))
+                has_egress = await network_has_egress(self._site, port.project, port.network)
+                siblings.append(Sibling(config, has_egress, known.routes if known else None))
+        if not is_gateway and attached.config.inside:
+            dockers = [docker for docker in await self._networks.all() if {None, docker.id} & others]
+            on_link += (pool.prefix for docker in dockers for pool in docker.pools)
+            reached = await self._site.links.reached()  # Bridges of Docker's own, among others.
+            on_link += (route.prefix for route in reached if route.is_on_link and route.device != DEVICE)
+        routes = plan_routes(attached.config, siblings, on_link, is_gateway=is_gateway)
+        if known := self._by_key.get(key_of(own.network, own.mac)):
+            known.routes = routes
+        return routes
+
+    async def port(self, endpoint: str) -> Port | None:
+        """Return the endpoint's port, if it has one. Raises StoreError."""
+        key = self._key_of(endpoint)
+        return None if key is None else await self._existing_port(key)
+
+    def groups_of(self, endpoint: str) -> tuple[str, ...]:
+        """Return the ids of the groups that an endpoint's options name, if this agent has created it."""
+        known = self._by_id.get(_short_id(endpoint))
+        return () if known is None else known.groups
+
+    def prefix_of(self, endpoint: str) -> str:
+        """Return the prefix of the name that Docker is to give an endpoint's interface."""
+        known = self._by_id.get(_short_id(endpoint))
+        return interface_prefix("" if known is None else known.interface_name)
+
+    def note_revocation(self, endpoint: str) -> None:
+        if (known := self._by_id.get(_short_id(endpoint))) is not None:
+            known.revoked_at = asyncio.get_running_loop().time()
+
+    def is_as_inspected(self, endpoint: str, inspected_at: float) -> bool:
+        """Whether Docker has neither deleted an endpoint nor revoked its ports since a time of the loop."""
+        known = self._by_id.get(_short_id(endpoint))
+        return _short_id(endpoint) not in self._deleted and (known is None or known.revoked_at < inspected_at)
+
+    def loss_of(self, endpoint: str, *, is_ours: bool) -> str | None:
+        """Return why an endpoint has no port; None if Docker has deleted it, or another driver has it."""
+        known = self._by_id.get(_short_id(endpoint))
+        if _short_id(endpoint) in self._deleted or (known is None and not is_ours):
+            return None
+        return self._own.lost.get(known.port if known else "", "it was deleted")
+
+    async def remove(self, endpoint: str) -> None:
+        """Remove an endpoint; a missing one is no error."""
+        self._deleted.append(_short_id(endpoint))
+        if (key := self._key_of(endpoint)) is not None:
+            with suppress(StoreError):
+                if (port := await self._attachments.port(key)) is not None:
+                    self._to_release |= {(port.network, address) for address in port.ips}
+            await self.detach(key)
+
+    async def detach(self, key: str) -> None:
+        """Remove the attachment with that name."""
+        self._by_key.pop(key, None)
+        self._by_id = {id: known for id, known in self._by_id.items() if known.key != key}
+        await self._attachments.detach(key)
+
+    def interface(self, attached: Attached) -> str:
+        """Return the name of the container's interface while it is on the host."""
+        return _interface(attached.device)
+
+    async def _existing_port(self, key: str) -> Port | None:
+        """Return the port of an attachment that has its link."""
+        has_link = await self._site.links.exists(self._attachments.device_of(key))
+        port = await self._attachments.port(key) if has_link else None
+        # Of an earlier agent's `Join`, only the port's name is left.
+        if port is not None and port.name != port.id:
+            known = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+            if known.state is _State.INHERITED:
+                known.state = _State.JOINED
+        return port
+
+    async def _former_addresses(self, docker: DockerNetwork) -> tuple[str, ...]:
+        """Return the addresses that the starting container had in a network before.
+
+        Of several containers that start at once, the one that stopped first is taken to ask first.
+        """
+        former = self._attachments.former
+        devices = former.devices_by_name(docker.network)
+        stopped: dict[str, str] = {}
+        for pool in docker.pools:
+            free = self._own.addresses.free(pool.subnet)
+            stopped |= {at: name for at, name in self._reserved(pool.subnet).items() if at in free}
+        names = {*devices, *stopped.values()}
+        starting = await self._starting.among(names, docker.id, self._networks.names) if names else set()
+        if starting is None:
+            # Docker itself is starting, and each of its containers would wait for an answer.
+            for device in devices.values():
+                former.take(device)
+            return ()
+        recorded = tuple(address for address, name in stopped.items() if name in starting)
+        return next((former.take(device) for name, device in devices.items() if name in starting), recorded)
+
+    async def _create_port(
+        self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]
+    ) -> Port:
+        key = key_of(docker.network, mac)
+        if key in self._by_key and self._by_key[key].state is _State.BEGINNING:
+            raise _duplicate_mac(mac)
+        new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
+        try:
+            new.preferred = await self._former_addresses(docker)
+            spec = PortSpec(
+                network=docker.network,
+                mac=mac,
+                addresses=asked or None,
+                subnets=subnets,
+                groups=docker.groups,
+                preferred=new.preferred,
+            )
+            link = Veth(interface=_interface(self._attachments.device_of(key)))
+            wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
+            port = await self._attachments.begin(key, wanted)
+        except BaseException as error:
+            self._by_key.pop(key, None)
+            if isinstance(error, NotFound):
+                await self._networks.get(docker.id)  # The network itself may have been deleted.
+            raise
+        finally:
+            new.has_begun.set()
+        new.state, new.port = _State.ADDRESSED, port.id
+        return port
+
+    async def _addresses_by_version(self, docker: DockerNetwork, port: Port) -> dict[int, str]:
+        """A port's addresses by their families, with prefix length."""
+        by_version = {}
+        for fixed in reversed(port.addresses):
+            subnet = await self._own.intent(docker.project).subnets.get(fixed.subnet)
+            by_version[subnet.version] = f"{fixed.address}/{checks.prefix(subnet.prefix).prefixlen}"
+        return by_version
+
+    def _has_endpoint(self, key: str) -> bool:
+        """Whether Docker knows an endpoint at this attachment."""
+        return key in self._by_key and self._by_key[key].state is not _State.ADDRESSED
+
+    def _has_joined(self, key: str) -> bool:
+        return key in self._by_key and self._by_key[key].state is _State.JOINED
+
+    def _key_of(self, endpoint: str) -> str | None:
+        """Return the endpoint's attachment."""
+        id = _short_id(endpoint)
+        if id not in self._by_id:
+            # Earlier versions kept the id as the port's host name.
+            for port in self._site.engine.view.all(Port):
+                if port.hostname == _NAMED + id:
+                    key = key_of(port.network, port.mac)
+                    self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+        return self._by_id[id].key if id in self._by_id else None
+
+
+def key_of(network: str, mac: str) -> str:
+    """Return the key of the attachment with a MAC in a network."""
+    return f"{PREFIX}{network}/{mac}"
+
+
+def _interface(device: str) -> str:
+    return f"c{device[1:]}"
+
+
+def _short_id(endpoint: str) -> str:
+    """Return an id as Docker shows it."""
+    return endpoint[:12]
+
+
+def _duplicate_mac(mac: str) -> Taken:
+    return Taken(f"MAC {mac} is another container's on this host", "choose another, or leave it out")
+
+
+def _find_address(port: Port, pool: DockerPool, asked: str | None) -> FixedAddress | None:
+    """The address of a port that was asked for, or else the one of a pool."""
+    for fixed in port.addresses:
+        if fixed.address == asked if asked is not None else fixed.subnet == pool.subnet:
+            return fixed
+    return None

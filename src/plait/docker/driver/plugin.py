@@ -1,0 +1,383 @@
+"""The plugin's calls from Docker, and their answers.
+
+Rule 1: no call asks Docker anything but what may be starting: it waits for the answer with its locks held.
+Only `DeleteNetwork` may create a network, as `legacy/successors` explains.
+Rule 2: every call may come twice, or never; what never came is found by `containers/follower`.
+Rule 3: a refusal is one line for people, in the field where Docker looks for it.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from time import monotonic
+from typing import Any
+
+import msgspec
+import structlog
+
+from plait.agent.api.calls import Handler
+from plait.agent.frontend import Site
+from plait.agent.options.config import Config
+from plait.agent.part import Part
+from plait.docker.adoption.keeper import AdoptedNetworks
+from plait.docker.containers.follower import ContainerFollower
+from plait.docker.containers.refused import RefusedStarts
+from plait.docker.containers.roster import Roster
+from plait.docker.containers.service_labels import ServiceLabels
+from plait.docker.driver import swarm
+from plait.docker.driver.endpoints import DockerEndpoints
+from plait.docker.driver.networks import DockerNetworks, prefix_of
+from plait.docker.driver.protocol import (
+    FIXED,
+    GATEWAY,
+    NOTHING,
+    SOCKET,
+    SWARM_SPACE,
+    AddressRequest,
+    EndpointRequest,
+    Interface,
+    NetworkCall,
+    NetworkRequest,
+    PoolCall,
+    PoolRequest,
+    Reply,
+    decode,
+    encoded,
+    refusal,
+)
+from plait.docker.driver.published import PublishedPorts, refuse_taken, unpublish
+from plait.docker.driver.starting import (
+    StartingContainers,
+    other_networks,
+)
+from plait.docker.driver.swarm import SwarmPools, is_swarm_pool
+from plait.docker.engine import DockerEngine, ListedContainer
+from plait.docker.legacy.successors import Successors
+from plait.frontends.attachments import Attachments
+from plait.frontends.engines import labels, options
+from plait.frontends.engines.containers import common_groups, read_member
+from plait.frontends.publishing import has_router_egress, network_has_egress
+from plait.intent import IntentError
+from plait.intent.closing import closed_group
+from plait.model import checks
+from plait.model.addresses import default_gateway
+from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Network, Subnet
+from plait.net.http_server import HttpResponse
+from plait.net.links import LinkUnusable
+from plait.net.unix_http import serving
+from plait.store import keys
+from plait.store.api import StoreError, StoreUnavailable
+
+log = structlog.get_logger("plait.docker")
+
+PluginCall = tuple[Any, Callable[[Any], Awaitable[Reply]]]
+"""The type of a call's request, and the method that answers it."""
+_LATE = ("/NetworkDriver.Join", "/NetworkDriver.ProgramExternalConnectivity")
+_OF_STARTS = ("/IpamDriver.RequestAddress", "/NetworkDriver.CreateEndpoint", *_LATE)
+"""Calls by which a container starts. Docker makes them once, and waits."""
+_VIA = 0
+"""The type of a static route that has a next hop."""
+
+
+def swarm_socket(config: Config) -> Path:
+    """Return the socket that a swarm's plugin uses, beside the agent's own socket."""
+    return Path(config.socket).with_name("swarm.sock")
+
+
+class DockerPlugin(Part):
+    """Docker's driver for networks and their addresses, on this host."""
+
+    def __init__(self, site: Site, attachments: Attachments) -> None:
+        self._site = site
+        self._engine = DockerEngine.of(site)
+        self._starting = StartingContainers(self._engine)
+        self._reconciler = attachments.containers
+        self.networks = DockerNetworks(site)
+        self._roster = Roster(site, self._reconciler.queue)
+        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
+        self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
+        self.swarm = SwarmPools(site.store)
+        self.service_labels = ServiceLabels(site, self._engine, self._reconciler.queue)
+        self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
+        self._reconciler.tasks = swarm.SwarmServices(self._engine, self.networks)
+        self._containers = ContainerFollower(
+            site,
+            attachments,
+            self.networks,
+            self.endpoints,
+            self.service_labels,
+            self._starting,
+            self._refused,
+            self._published,
+            self._roster,
+        )
+        self._remove_network = self.networks.remove
+        if site.ask_docker is None:
+            self.subparts = [adopted := AdoptedNetworks(site, self.networks)]
+            guard, adopt = self._containers.guard, adopted.handlers()["adopt"]
+            self._remove_network = Successors(
+                site, self.networks, guard, self._reconciler.queue, adopt
+            ).remove
+        site.own.records.watchers.append(self._records_changed)
+        self._calls: Mapping[str, PluginCall] = {
+            "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),
+            "/NetworkDriver.CreateNetwork": (NetworkRequest, self._create_network),
+            "/NetworkDriver.DeleteNetwork": (NetworkCall, self._delete_network),
+            "/NetworkDriver.CreateEndpoint": (EndpointRequest, self._create_endpoint),
+            "/NetworkDriver.DeleteEndpoint": (EndpointRequest, self._delete_endpoint),
+            "/NetworkDriver.Join": (EndpointRequest, self._join),
+            "/NetworkDriver.ProgramExternalConnectivity": (EndpointRequest, self._publish),
+            "/NetworkDriver.RevokeExternalConnectivity": (EndpointRequest, self._unpublish),
+            "/IpamDriver.RequestPool": (PoolRequest, self._request_pool),
+            "/IpamDriver.ReleasePool": (PoolCall, self._release_pool),
+            "/IpamDriver.RequestAddress": (AddressRequest, self._request_address),
+            "/IpamDriver.ReleaseAddress": (PoolCall, self._release_address),
+        }
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {"moved": self._containers.note_move}
+
+    async def run(self) -> None:
+        """Answer Docker at this machine's sockets, until cancelled. Raises SocketUnusable, OSError."""
+        await self.endpoints.remember()
+        socket = Path(self._site.config.docker_plugins) / SOCKET
+        async with (
+            serving(socket, self.answer),
+            serving(swarm_socket(self._site.config), self.answer_swarm),
+        ):
+            await self.follow()
+
+    async def follow(self) -> None:
+        """Follow containers, until cancelled."""
+        self._reconciler.queue.add("", self._provide_closed_groups)
+        await self._containers.run()
+
+    async def _provide_closed_groups(self, _: str) -> bool:
+        """Create the group that closes ports in each project with groups, before the store may be lost."""
+        with suppress(IntentError):
+            for docker in await self.networks.all():
+                if self._reconciler.facts(docker.project, docker.network).groups:
+                    await self._site.transact(docker.project, closed_group)
+            return True
+        return False
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        if any(key.startswith((keys.GROUPS, keys.DOCKER)) for key in changed):
+            self._reconciler.queue.add("", self._provide_closed_groups)
+
+    async def answer_swarm(self, path: str, body: bytes) -> HttpResponse:
+        """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
+        if path == "/NetworkDriver.GetCapabilities":
+            return encoded({"Scope": "global", "ConnectivityScope": "global"})
+        return await self.answer(path, body)
+
+    async def answer(self, path: str, body: bytes) -> HttpResponse:
+        """The reply to a call."""
+        if path in FIXED:
+            return encoded(FIXED[path])
+        began, request = monotonic(), None
+        try:
+            if path not in self._calls:
+                raise Invalid(f"call {path!r} is unknown", "is this version of Docker newer than Plait?")
+            kind, call = self._calls[path]
+            reply = await call(request := decode(kind, path, body))
+        except (IntentError, Invalid, LinkUnusable, StoreError) as error:
+            reason = self._refuse(path, request, error)
+            log.info("refused", call=path[1:], reason=reason)
+            reply = refusal(path, reason)
+        except Exception:
+            log.exception("call failed, the agent goes on", call=path[1:])
+            failure = RuntimeError("this failed inside Plait's agent: its log has the reason")
+            reply = refusal(path, self._refuse(path, request, failure))
+        log.debug("answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
+        return encoded(reply)
+
+    def _refuse(self, path: str, request: EndpointRequest | None, error: Exception) -> str:
+        """Return the reason of a refusal, and note it if it ends a container's start."""
+        if path not in _OF_STARTS:
+            return str(error)
+        network = self.networks.name_of(request.network_id) if request and path in _LATE else ""
+        has_leftovers = self.endpoints.may_have_leftovers
+        return self._refused.note(error, network=network, may_have_leftovers=has_leftovers)
+
+    # -- networks
+
+    async def _allocate_network(self, request: NetworkRequest) -> Reply:
+        """Return the network's options: Docker passes them to every host."""
+        await swarm.check(self._site, request)
+        return {"Options": request.options or {}}
+
+    async def _create_network(self, request: NetworkRequest) -> Reply:
+        if options.RESERVATION in request.driver_options:
+            return NOTHING  # It only holds pools in Docker's own allocator.
+        await self.networks.create(request)
+        try:
+            await self.endpoints.check_mtu(request.network_id)
+        except IntentError:
+            await self.networks.remove(request.network_id)
+            raise
+        return NOTHING
+
+    async def _delete_network(self, request: NetworkCall) -> Reply:
+        await self._remove_network(request.network_id)
+        return NOTHING
+
+    # -- addresses
+
+    async def _request_pool(self, request: PoolRequest) -> Reply:
+        options.refuse_for_pool(request.options or {})
+        giving = self.swarm if request.address_space == SWARM_SPACE else self.networks
+        pool = await giving.pool(request)
+        data = {GATEWAY: pool.gateway} if pool.gateway else {}
+        return {"PoolID": pool.id, "Pool": pool.prefix, "Data": data}
+
+    async def _release_pool(self, request: PoolCall) -> Reply:
+        pool = request.pool_id
+        if is_swarm_pool(pool):
+            await self.swarm.release_pool(pool)
+        else:
+            self.networks.release_pool(pool)
+        return NOTHING
+
+    async def _request_address(self, request: AddressRequest) -> Reply:
+        if request.mac is not None:
+            address = request.address or self.networks.expected.take(request.pool_id)
+            return {"Address": await self.endpoints.reserve(request.pool_id, address, request.mac)}
+        if is_swarm_pool(request.pool_id) and not request.is_for_gateway:
+            if not request.address:  # Else the swarm repeats what it was given: its labels are in the store.
+                await self.service_labels.write_for_task()
+            return {"Address": await self.swarm.request(request.pool_id, request.address)}
+        # A gateway needs no reservation: the next call creates its network, and names it again.
+        prefix = checks.prefix(prefix_of(request.pool_id))
+        gateway = request.address or default_gateway(prefix) or prefix.network_address
+        return {"Address": f"{gateway}/{prefix.prefixlen}"}
+
+    async def _release_address(self, request: PoolCall) -> Reply:
+        if is_swarm_pool(request.pool_id):
+            await self.swarm.release(request.pool_id, request.address)
+        else:
+            await self.endpoints.release(request.pool_id, request.address)
+        return NOTHING
+
+    # -- endpoints
+
+    async def _create_endpoint(self, request: EndpointRequest) -> Reply:
+        wanted = request.interface or Interface()
+        labels.refuse_unknown(request.asked, given_as="option")
+        groups = labels.read_groups(request.asked)
+        if unfit := set(request.asked) - set(labels.GROUPS):
+            raise Invalid(f"option {min(unfit)!r} is a label", f"use '--label {min(unfit)}=...'")
+        # Docker 29 removes the network from a container that is refused in a later call.
+        await refuse_taken(self._site, await self.networks.get(request.network_id), request.published)
+        chosen = await self.endpoints.create(
+            request.network_id, request.endpoint_id, wanted, groups, request.interface_name
+        )
+        return {"Interface": {name: value for name, value in msgspec.to_builtins(chosen).items() if value}}
+
+    async def _delete_endpoint(self, request: EndpointRequest) -> Reply:
+        await self.endpoints.remove(request.endpoint_id)
+        return NOTHING
+
+    async def _join(self, request: EndpointRequest) -> Reply:
+        docker = await self.networks.get(request.network_id)
+        await self._containers.guard.check_start(docker, request.endpoint_id)
+        facts = self._reconciler.facts(docker.project, docker.network)
+        is_gateway = await self._is_gateway(docker)
+        starting = await self._starting.candidates(
+            docker.id,
+            request.endpoint_id,
+            self.networks.names,
+            facts,
+            by_networks=is_gateway is None or docker.has_docker_gateway,
+        )
+        if (groups := await self._first_groups(docker, starting, request.sandbox_key)) is None:
+            try:
+                groups = {await self._site.transact(docker.project, closed_group)}
+            except StoreUnavailable as error:
+                raise StoreUnavailable(
+                    f"a project's first security group needs the store, but {error}"
+                ) from None
+        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
+        others = other_networks(starting, docker.id, self.networks.names)
+        if is_gateway is None:
+            publishes = request.published or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
+            # A physical gateway gives egress, but publishes no ports.
+            has_egress = not publishes and await network_has_egress(
+                self._site, docker.project, docker.network
+            )
+            is_gateway = has_egress or not await self.networks.any_has_egress(others)
+        gateways = attached.config.gateways if is_gateway else ()
+        await self._site.before_start(request.sandbox_key, has_gateway=bool(gateways))
+        routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
+        interface = self.endpoints.interface(attached)
+        if (mtu_bytes := attached.config.end.mtu_bytes) is not None:
+            await self._site.links.set_mtu(interface, mtu_bytes)
+        return {
+            "InterfaceName": {
+                "SrcName": interface,
+                "DstPrefix": self.endpoints.prefix_of(request.endpoint_id),
+            },
+            "Gateway": next((gateway for gateway in gateways if ":" not in gateway), ""),
+            "GatewayIPv6": next((gateway for gateway in gateways if ":" in gateway), ""),
+            "StaticRoutes": [
+                {"Destination": route.destination, "RouteType": _VIA, "NextHop": route.gateway}
+                for route in routes
+            ],
+            # Docker adds a bridge of its own to every container whose network has no gateway.
+            "DisableGatewayService": not docker.has_docker_gateway,
+        }
+
+    async def _first_groups(
+        self, docker: DockerNetwork, starting: list[ListedContainer] | None, sandbox: str
+    ) -> set[str] | None:
+        """Return the groups (ids) of an endpoint until its container is inspected; None: it is closed.
+
+        While Docker itself starts, it starts only containers that have run before. If one that the roster
+        lacks had a filter, the project has a group.
+        """
+        facts = partial(self._reconciler.facts, docker.project, docker.network)
+        if docker.id in self.networks.mislabelled:
+            return None
+        if starting is None:
+            if not self._starting.has_started and (known := self._roster.in_sandbox(sandbox)):
+                return common_groups([(known.member, known.workload)], facts())
+            return None if self._starting.has_started or facts().groups else set()
+        candidates = []
+        for listed in starting:
+            if (of_service := await self.service_labels.of(listed.labels or {})) is None:
+                return None
+            member = read_member(listed.title, listed.labels or {}, of_service)
+            candidates.append((member, labels.workload_of(listed.labels or {}, listed.title)))
+        if len({member.settings.domains for member, _ in candidates}) == 1:
+            with suppress(IntentError, Invalid, StoreError):
+                await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)
+        return common_groups(candidates, facts())
+
+    async def _is_gateway(self, docker: DockerNetwork) -> bool | None:
+        """Whether a network names a gateway (`routes.py`); None if that depends on the container."""
+        if docker.has_docker_gateway:
+            return False
+        if await has_router_egress(self._site, docker.project, docker.network, docker.external):
+            return True
+        records = self._site.own.records
+        network = records.find(Network, keys.network(docker.network))
+        subnets = records.find_all(Subnet, keys.subnet.prefix(docker.network))
+        has_appliance = any(subnet.routes or subnet.has_gateway_port for subnet in subnets)
+        return False if docker.is_internal and network and network.is_internal and not has_appliance else None
+
+    async def _publish(self, request: EndpointRequest) -> Reply:
+        if request.published:
+            docker = await self.networks.get(request.network_id)
+            port = await self.endpoints.port(request.endpoint_id)
+            if port is not None and not docker.has_docker_gateway:
+                await self._published.publish(docker, port, request.published)
+        return NOTHING
+
+    async def _unpublish(self, request: EndpointRequest) -> Reply:
+        self.endpoints.note_revocation(request.endpoint_id)
+        if (port := await self.endpoints.port(request.endpoint_id)) is not None:
+            await unpublish(self._site, port)
+        return NOTHING

@@ -1,0 +1,140 @@
+"""The container that Docker is starting, or connecting, when it asks the plugin for an endpoint.
+
+The request names neither the container nor its labels. Docker's list of containers has the candidates.
+At `Join`, the network's inspection names the one that has the endpoint.
+
+An address is requested before there is an endpoint. But Docker holds the container's lock until the plugin
+answers, so a candidate whose inspection returns is another one. That is enough to prefer an address.
+
+Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go;
+network.go (`buildContainerAttachments`).
+"""
+
+import asyncio
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+import msgspec
+
+from plait.docker.containers.service_labels import SERVICE_ID
+from plait.docker.engine import DockerEngine, ListedContainer
+from plait.frontends.engines import labels
+from plait.frontends.engines.containers import NetworkFacts
+from plait.net.unix_http import HttpError
+from plait.tasks import SharedWork
+
+_LISTS_WITHIN_S = 1.0
+"""While Docker itself starts, with its containers, it answers no request."""
+_BUSY_LISTS_WITHIN_S = 10.0
+"""A Docker that has started does answer, however busy it is."""
+_INSPECTS_WITHIN_S = 0.25
+"""If no inspection returns for so long, Docker works on all remaining candidates."""
+_AT_ONCE = 16
+_TROUBLE = (OSError, HttpError, msgspec.DecodeError)
+
+
+class StartingContainers:
+    """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events."""
+
+    def __init__(self, engine: DockerEngine) -> None:
+        self.has_started = False
+        self._engine = engine
+        self._listing = SharedWork(self._list)
+        self._inspections: dict[str, asyncio.Task[None]] = {}
+        """They end when Docker answers. Cancelling them would leave requests open at a relay."""
+        self._overdue: set[str] = set()
+        """The containers whose open inspection has outlasted a wait."""
+
+    async def candidates(
+        self, network: str, endpoint: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
+    ) -> list[ListedContainer] | None:
+        """Return the containers one of which has a joining endpoint; None if Docker does not answer.
+
+        They are alike, unless Docker stops answering. `names`: the ids of networks by Docker's names.
+        `by_networks`: the answer depends on the container's other networks.
+        """
+        found = None
+        with suppress(*_TROUBLE):
+            async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+                found = [
+                    listed for listed in await self._listing.after_now() if listed.may_join(network, names)
+                ]
+                if len({_traits(container, facts, by_networks=by_networks) for container in found}) > 1:
+                    title = (await self._engine.endpoint_names(network)).get(endpoint)
+                    return [container for container in found if container.title == title] or found
+        return found
+
+    async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
+        """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
+        try:
+            async with asyncio.timeout(_LISTS_WITHIN_S):
+                listed = await self._listing.after_now()
+        except _TROUBLE:
+            return None
+        remaining = {
+            container.id: container.title if container.title in titles else ""
+            for container in listed
+            if container.may_join(network, names)
+        }
+        # Docker asks for a network's addresses in turn, so a wait for each would add up.
+        if overdue := {remaining[id] for id in self._overdue & remaining.keys()} - {""}:
+            return overdue
+        while len(set(remaining.values())) > 1:
+            # Those with a title come first: if all of these return, the others need no inspection.
+            ids = sorted(remaining, key=lambda id: not remaining[id])[:_AT_ONCE]
+            for id in (id for id in ids if id not in self._inspections):
+                self._inspections[id] = asyncio.create_task(self._inspect(id))
+            asked = {self._inspections[id]: id for id in ids}
+            await asyncio.wait(asked, timeout=_INSPECTS_WITHIN_S, return_when=asyncio.FIRST_COMPLETED)
+            if not (answered := [id for task, id in asked.items() if task.done()]):
+                self._overdue.update(ids)
+                break
+            for id in answered:
+                del remaining[id]
+        return set(remaining.values()) - {""}
+
+    async def _list(self) -> list[ListedContainer]:
+        """Docker may never answer, and later callers wait for this request."""
+        async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+            return await self._engine.containers()
+
+    async def _inspect(self, id: str) -> None:
+        try:
+            with suppress(*_TROUBLE):
+                await self._engine.container(id)
+        finally:
+            del self._inspections[id]
+            self._overdue.discard(id)
+
+
+def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: bool) -> object:
+    """Return all of a candidate that the plugin's answer depends on."""
+    ours = {
+        label
+        for label in (container.labels or {}).items()
+        if labels.is_ours(label[0]) or label[0] == SERVICE_ID
+    }
+    named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.title)))
+    return (
+        frozenset(ours),
+        named,
+        by_networks and (container.state == "running", frozenset(container.networks)),
+    )
+
+
+def other_networks(
+    starting: list[ListedContainer] | None, network: str, names: Mapping[str, str]
+) -> frozenset[str | None]:
+    """Return the Docker networks that the container may have besides this one.
+
+    None is among them if one is not known. `names`: the ids of networks by Docker's names.
+    """
+    if starting is None:
+        return frozenset((None,))
+    stopped = [container for container in starting if container.state != "running"]
+    ids = {
+        joined.network_id or names.get(name)
+        for container in stopped or starting
+        for name, joined in container.networks.items()
+    }
+    return frozenset(ids - {network})

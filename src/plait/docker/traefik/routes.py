@@ -1,0 +1,161 @@
+"""The configuration that Traefik's Docker provider would build if all containers were on its host. Pure.
+
+Rule 1: replicas share a service. Other definitions of one name must be equal, or none of them counts.
+Rule 2: a name that none of these containers defines is left to the Docker provider.
+Source: Traefik 3.7, pkg/provider/docker/config.go, pkg/provider/configuration.go and merge.go.
+"""
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from plait.docker.traefik.decoding import LONGEST_NAME, Tree, decode
+from plait.model.checks import Invalid
+from plait.model.traefik import TraefikLabels
+
+_NOT_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+"""Traefik reads JSON as YAML, in which these need an escape. YAML has no escapes for surrogate pairs."""
+
+
+class Name(NamedTuple):
+    """The place of a definition in the configuration, like `http.routers.blog`."""
+
+    protocol: str
+    kind: str
+    name: str
+
+    def __str__(self) -> str:
+        return ".".join(("traefik", *self))
+
+
+class Server(NamedTuple):
+    """A ready container."""
+
+    labels: TraefikLabels
+    address: str
+    host: str = ""
+
+
+class Configuration(NamedTuple):
+    """`conflicts`: the names that it lacks by rule 1, with the containers that define them."""
+
+    document: bytes
+    conflicts: dict[Name, list[str]]
+
+
+def refusals(labels: TraefikLabels) -> list[Invalid]:
+    """Return why a container's routes, or some of them, are left out."""
+    of_routers: list[Invalid] = []
+    try:
+        _definitions(Server(labels, ""), of_routers)
+    except Invalid as error:
+        return [error]
+    return of_routers
+
+
+def configuration(servers: Iterable[Server]) -> Configuration:
+    """Return the routes to these containers, without those that have `refusals`."""
+    defined: dict[Name, list[tuple[Server, Tree]]] = {}
+    for server in servers:
+        with suppress(Invalid):
+            for name, options in _definitions(server, []).items():
+                defined.setdefault(name, []).append((server, options))
+    document: Tree = {}
+    conflicts = {}
+    for name, versions in defined.items():
+        if (merged := _merged([options for _, options in versions])) is None:
+            conflicts[name] = sorted({f"{server.labels.name!r} on {server.host}" for server, _ in versions})
+            continue
+        _link(merged, name.protocol, defined)
+        document.setdefault(name.protocol, {}).setdefault(name.kind, {})[name.name] = merged
+    text = msgspec.json.encode(document, order="sorted").decode()
+    return Configuration(_NOT_YAML.sub(lambda match: f"\\u{ord(match[0]):04x}", text).encode(), conflicts)
+
+
+def _definitions(server: Server, refused: list[Invalid]) -> dict[Name, Tree]:
+    """Return a container's definitions, and add its refused routers to `refused`. Raises Invalid."""
+    labels, tree = server.labels, decode(server.labels.labels)
+    if not 0 < len(labels.name) <= LONGEST_NAME or not labels.name.isprintable():
+        raise Invalid("its name is unfit for a router", f"choose one of at most {LONGEST_NAME} letters")
+    served = [
+        protocol for protocol in ("tcp", "udp") if {"routers", "services"} & set(tree.get(protocol, ()))
+    ]
+    if "http" in tree or not served:
+        served.append("http")
+    for protocol in served:
+        section = tree.setdefault(protocol, {})
+        for name, service in section.setdefault("services", {labels.name: {"loadbalancer": {}}}).items():
+            _add_server(Name(protocol, "services", name), service, server)
+        section["routers"] = dict(_routers(protocol, section, labels, refused))
+    return {
+        Name(protocol, kind, name): options
+        for protocol, section in tree.items()
+        for kind, entries in section.items()
+        for name, options in entries.items()
+    }
+
+
+def _add_server(name: Name, service: Tree, server: Server) -> None:
+    label = f"{name}.loadbalancer.server"
+    options = service.get("loadbalancer", {}).pop("server", {})
+    port, scheme = options.pop("port", ""), options.pop("scheme", "")
+    if not options.get("url"):
+        if "loadbalancer" not in service or not (port := port or server.labels.port):
+            raise Invalid(f"service {name.name!r} has no port", f"add the label {label}.port")
+        at = f"[{server.address}]:{port}" if ":" in server.address else f"{server.address}:{port}"
+        options |= {"url": f"{scheme or 'http'}://{at}"} if name.protocol == "http" else {"address": at}
+    elif port or scheme:
+        raise Invalid(f"label {label}.url excludes a port and a scheme", "remove these")
+    service["loadbalancer"]["servers"] = [options]
+
+
+def _routers(
+    protocol: str, section: Tree, labels: TraefikLabels, refused: list[Invalid]
+) -> Iterator[tuple[str, Tree]]:
+    first, *others = section["services"]
+    # Only in its own providers does Traefik stop a default rule that leads back to Traefik.
+    has_default = protocol == "http" and not labels.is_proxy
+    for name, router in section.get(
+        "routers", {labels.name: {}} if has_default and not others else {}
+    ).items():
+        if has_default and not router.get("rule"):
+            router["rule"] = f"Host(`{labels.name}`)"
+        if not others and not router.get("service"):
+            router["service"] = first
+        needed = ("service",) if protocol == "udp" else ("rule", "service")
+        if missing := next((option for option in needed if not router.get(option)), None):
+            remedy = f"add the label {Name(protocol, 'routers', name)}.{missing}"
+            refused.append(Invalid(f"router {name!r} has no {missing}", remedy))
+        else:
+            yield name, router
+
+
+def _merged(versions: Sequence[Tree]) -> Tree | None:
+    """Return the one definition with the servers of all; None if they differ otherwise."""
+    servers = {
+        server.get("url") or server["address"]: server
+        for options in versions
+        for server in options.get("loadbalancer", {}).pop("servers", ())
+    }
+    if any(options != versions[0] for options in versions):
+        return None
+    if servers:
+        versions[0]["loadbalancer"]["servers"] = [servers[at] for at in sorted(servers)]
+    return versions[0]
+
+
+def _link(definition: Tree, protocol: str, defined: Collection[Name]) -> None:
+    """Give the references in a definition their provider (rule 2)."""
+
+    def linked(kind: str, reference: str) -> str:
+        name = reference.removesuffix("@docker")
+        return name if "@" in name or Name(protocol, kind, name) in defined else f"{name}@docker"
+
+    for options in (definition, definition.get("chain", {}), definition.get("errors", {})):
+        if options.get("service"):
+            options["service"] = linked("services", options["service"])
+        if options.get("middlewares"):
+            options["middlewares"] = [linked("middlewares", name) for name in options["middlewares"]]

@@ -1,0 +1,73 @@
+"""Docker's socket where systemd holds it, too (`docker.socket`).
+
+After `systemctl stop docker` the socket stays, and any connection starts dockerd again. That includes a
+connection made while dockerd shuts down, after it has closed its listener. So Plait connects only while a
+dockerd has the listener open. Source: systemd.socket(5); proc(5), /proc/net/unix and /proc/PID/fd.
+"""
+
+import os
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, suppress
+from pathlib import Path
+
+from plait.net.unix_http import listen
+
+_PROC = Path("/proc")
+_LISTENS = "00010000"
+"""The flag __SO_ACCEPTCON."""
+
+
+class EngineSocket:
+    """The socket of this machine's Docker."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._held: tuple[Path, str] | None = None
+        """dockerd's descriptor of the listener, and the target of that link."""
+
+    async def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
+        """As `http.listen`. Raises ConnectionRefusedError instead of starting a stopped Docker."""
+        if self.would_start():
+            raise ConnectionRefusedError(
+                f"Docker is stopped, and a connection to {self._path} would start it"
+            )
+        async with aclosing(listen(self._path, method, target, body)) as portions:
+            async for portion in portions:
+                yield portion
+
+    def would_start(self) -> bool:
+        """Whether systemd holds the listener, and no dockerd does."""
+        if self._held is not None and _target(self._held[0]) == self._held[1]:
+            return False
+        if not (listeners := _listeners(self._path)):
+            return False
+        self._held = next(_holders("dockerd", listeners), None)
+        return self._held is None and any(_holders("systemd", listeners))
+
+
+def _listeners(path: Path) -> set[str]:
+    """Return the sockets that listen at a path, like `socket:[INODE]`."""
+    sockets, real = set(), os.path.realpath(path)
+    with suppress(OSError):
+        for line in (_PROC / "net/unix").read_text(errors="replace").splitlines():
+            match line.split(maxsplit=7):
+                case [_, _, _, flags, _, _, inode, at] if flags == _LISTENS and os.path.realpath(at) == real:
+                    sockets.add(f"socket:[{inode}]")
+    return sockets
+
+
+def _holders(program: str, sockets: set[str]) -> Iterator[tuple[Path, str]]:
+    """Yield the descriptors by which processes of a program hold one of the sockets, each with its socket."""
+    for pid in filter(str.isdecimal, os.listdir(_PROC)):
+        with suppress(OSError):
+            if (_PROC / pid / "comm").read_bytes().strip() == program.encode():
+                for descriptor in (_PROC / pid / "fd").iterdir():
+                    if (target := _target(descriptor)) in sockets:
+                        yield descriptor, target
+
+
+def _target(descriptor: Path) -> str:
+    try:
+        return str(descriptor.readlink())
+    except OSError:
+        return ""
