@@ -119,7 +119,7 @@ async def return_to(
     files.recovery_plan.unlink(missing_ok=True)
     if has_moved or admitted.certificate:
         services.restart_running(services.API)
-    if (admitted.certificate or changes_term) and networks:
+    if networks:  # An earlier attempt may have changed the files, and then failed to reach the store.
         await _record_again(files, networks, say)
     if changes_term:
         await _report_losses(files, copies, say)
