@@ -1,0 +1,138 @@
+"""A recovery runs only if the store is lost, from the best copy, and shuts out the right managers."""
+
+import pytest
+from msgspec.structs import replace
+from tests.unit.cluster.recovery.scene import (
+    ADDRESS,
+    CA,
+    FIRST_TERM,
+    NEW_CA,
+    RECOVERED,
+    Manager,
+    admission,
+    store_of,
+)
+
+from plait.cluster.recovery import standby
+from plait.cluster.recovery.recovery_plan import choose_copy, members
+from plait.cluster.services import MachineError
+from plait.model.codec import encode
+from plait.store import keys
+from plait.store.api import Delete, Put, StoreDenied
+from plait.store.memory import MemoryStore
+
+
+@pytest.mark.parametrize("denies_this_host", [False, True])
+async def test_a_store_that_answers_is_replaced_only_by_force(machine, denies_this_host):
+    store = await machine.become("m1")
+    machine.sees(Manager("m2", store=StoreDenied("permission denied") if denies_this_host else store))
+    with pytest.raises(MachineError, match="needs no recovery"):
+        await machine.decide()
+    plan = await machine.decide(is_forced=True)
+    assert (plan.recovery.lost, plan.dead) == (("m2",), ())
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+async def test_only_the_hosts_own_copy_proves_that_a_store_has_lost_changes(machine, is_empty):
+    await machine.become("h3")
+    machine.sees(Manager("m1", store=MemoryStore() if is_empty else await store_of(FIRST_TERM)))
+    assert (await machine.decide()).recovery.lost == ("m1", "m2")
+    with pytest.raises(MachineError, match="needs no recovery"):
+        await machine.decide(is_own_copy=False)
+
+
+async def test_a_cluster_is_not_recovered_a_second_time(machine):
+    await machine.become("m1")
+    machine.sees(Manager("h3", RECOVERED))
+    with pytest.raises(MachineError, match=f"recovered at {ADDRESS['h3']} already"):
+        await machine.decide()
+
+
+async def test_a_new_machine_does_not_replace_a_running_manager_of_its_name(machine):
+    store = await machine.become("h3")
+    former = replace(admission("h4"), host="h3", grants=None)
+    await store.commit([], [Put(keys.admitted("h3"), encode(former))])
+    await machine.copy(store)
+    machine.files.options.unlink()
+    machine.sees(Manager("h4"))
+    with pytest.raises(MachineError, match=f"{former.address} is running"):
+        await machine.decide()
+
+
+async def test_a_member_leaves_the_recovery_to_a_running_manager(machine):
+    await machine.become("h3")
+    machine.sees(Manager("m2"))
+    with pytest.raises(MachineError, match=f"{ADDRESS['m2']} is running"):
+        await machine.decide()
+    plan = await machine.decide(is_forced=True)
+    assert (plan.has_new_ca, plan.recovery.lost, plan.dead) == (True, ("m1", "m2"), ("m1",))
+    assert CA.certificate.decode() not in plan.authorities
+
+
+async def test_a_manager_keeps_the_ca_and_loses_only_managers_that_do_not_answer(machine):
+    await machine.become("m1")
+    assert (await machine.decide()).recovery.lost == ("m2",)
+    machine.sees(Manager("m2"))
+    plan = await machine.decide()
+    assert (plan.key, plan.recovery.term, plan.recovery.lost) == (CA.key, 1, ())
+
+
+async def test_a_damaged_ca_is_replaced_only_by_force(machine):
+    await machine.become("m1")
+    machine.files.authority.key.write_bytes(NEW_CA.key)
+    with pytest.raises(MachineError, match="is not the key"):
+        await machine.decide()
+    assert (await machine.decide(is_forced=True)).has_new_ca
+
+
+async def test_a_confined_host_prevents_no_recovery(machine):
+    await machine.become("h3")
+    machine.sees(Manager("h4", RECOVERED))
+    assert (await machine.decide()).recovery.confined == ""
+
+
+@pytest.mark.parametrize(("author", "host"), [("h4", "h4"), ("h4", "h3"), ("h3", "h4")])
+async def test_a_recovery_on_a_confined_host_or_from_its_copy_needs_force_and_is_marked(
+    machine, author, host
+):
+    await machine.become(author)
+    machine.host = host
+    with pytest.raises(MachineError, match="h4 is confined"):
+        await machine.decide()
+    assert (await machine.decide(is_forced=True)).recovery.confined == "h4"
+
+
+async def test_a_recovery_needs_a_whole_copy_with_the_membership(machine, tmp_path):
+    copy = await machine.copy(await machine.become("h3"))
+    assert choose_copy(machine.files, machine.copies, None) == copy
+    machine.copies.current.write_bytes(standby.encode(copy)[:-20])
+    with pytest.raises(MachineError, match="is damaged"):
+        choose_copy(machine.files, machine.copies, None)
+    machine.copies.current.unlink()
+    with pytest.raises(MachineError, match="no current standby copy"):
+        choose_copy(machine.files, machine.copies, None)
+    (dump := tmp_path / "plain.dump").write_bytes(standby.encode(replace(copy, membership={})))
+    with pytest.raises(MachineError, match="without the cluster's membership"):
+        choose_copy(machine.files, machine.copies, dump)
+
+
+async def test_a_host_that_has_left_its_cluster_does_not_recover_it_unasked(machine):
+    await machine.become("h3")
+    machine.files.options.unlink()
+    with pytest.raises(MachineError, match="no current standby copy"):
+        choose_copy(machine.files, machine.copies, None)
+
+
+@pytest.mark.parametrize("is_file_older", [True, False])
+async def test_a_named_file_brings_its_policy_but_no_revoked_host(machine, tmp_path, is_file_older):
+    store, rule, mesh = await machine.become("h3"), keys.rule("db", "sql"), keys.mesh_host("h4")
+    await store.commit([], [Put(rule, b"older"), Put(mesh, b"{}")])
+    older = await machine.copy(store)
+    await store.commit([], [Put(rule, b"newer"), Delete(mesh), Delete(keys.admitted("h4"))])
+    newer = await machine.copy(store)
+    named, own = (older, newer) if is_file_older else (newer, older)
+    (file := tmp_path / "named.dump").write_bytes(standby.encode(named))
+    machine.copies.current.write_bytes(standby.encode(own))
+    chosen = choose_copy(machine.files, machine.copies, file)
+    assert (chosen.records[rule], chosen.records.get(mesh)) == (named.records[rule], None)
+    assert {member.host for member in members(chosen)} == {"m1", "m2", "h3"}
