@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.cluster.test_trust import CONFINED
+from tests.unit.cluster.recovery.test_trust import CONFINED
 
 from plait.docker.compose import grants
 from plait.docker.compose.client import Config, Service
