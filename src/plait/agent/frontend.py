@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from plait.agent.feeds.reach import ReachFeed
     from plait.agent.host_uplink.uplink import HostUplink
     from plait.agent.report.ports import Reporting
+    from plait.net.docker.engine import DockerEngine
 
 R = TypeVar("R")
 _REMEMBERED_PROJECTS = 64
@@ -63,6 +64,14 @@ class Site:
     def store(self) -> Store:
         """The store, for records that no replica has, such as a swarm's addresses."""
         return self.own.replica
+
+    def docker_engine(self) -> "DockerEngine":
+        """Return a client of the host's Docker, whose requests have no timeout."""
+        from plait.net.docker.engine import DockerEngine  # Most hosts don't use Docker.
+
+        if self.ask_docker is not None:
+            return DockerEngine(self.ask_docker)
+        return DockerEngine.at(self.config.docker_engine, timeout_s=None)
 
     async def transact(self, project: str, work: Callable[[Intent], Awaitable[R]], *, network: str = "") -> R:
         """Return the result of `work`, which may run twice. Raises what it raises, and StoreError.

@@ -8,8 +8,8 @@ Rule 2: a record beside the configuration has its former text, so that `undo` re
 Source: dockerd(8), "Configuration reload behavior".
 """
 
+import asyncio
 import json
-import socket
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,13 +22,16 @@ from plait.cluster.steps import Say, Step
 from plait.input_file import as_utf8, decoded, encoded_like
 from plait.intent.errors import counted
 from plait.model import formats
+from plait.model.docker import DRIVER
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import dns_redirect, dockerd, host_dns
+from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, with_resolver
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
+"""The socket of that unit."""
 NO_SNAP = "Plait does not support Docker's snap: install docker-ce or docker.io instead"
 _TIMEOUT_S = 10
 _UNDONE = Path("/run/plait/docker-undone")
@@ -182,7 +185,7 @@ def setup_steps(say: Say) -> list[Step]:
 
     async def work() -> None:
         try:
-            left = set_up()
+            left = await asyncio.to_thread(set_up)
         except MachineError as error:
             left = f"{error}, then run 'plait docker setup'"
         if left:
@@ -201,7 +204,7 @@ def undo_steps(say: Say) -> list[Step]:
 
     async def work() -> None:
         try:
-            left = undo()
+            left = await asyncio.to_thread(undo)
         except MachineError as error:
             left = f"{error}, then run 'plait docker setup --undo'"
         if left:
@@ -219,16 +222,23 @@ def _restart_if_idle() -> str | None:
     """Restart Docker if it has no running containers and no swarm; otherwise return the operator's task."""
     if dockerd.running() is None:
         return None  # Docker reads the file when it starts.
-    info = _engine_info()
-    if info is None or services.missing({"systemd": "systemctl"}) or not services.is_active(_UNIT):
+    try:
+        info = asyncio.run(DockerEngine.at(_SOCKET, timeout_s=_TIMEOUT_S).info())
+    except TROUBLE:
         return _BY_HAND
-    if count := info.get("ContainersRunning", 0) + info.get("ContainersPaused", 0):
-        effect = "keeps" if info.get("LiveRestoreEnabled") else "stops"
+    if (
+        info.containers_running is None
+        or services.missing({"systemd": "systemctl"})
+        or not services.is_active(_UNIT)
+    ):
+        return _BY_HAND
+    if count := info.containers_running + info.containers_paused:
+        effect = "keeps" if info.live_restore_enabled else "stops"
         return (
             f"restart Docker with 'systemctl restart docker', which {effect} its "
             f"{counted(count, 'container')}"
         )
-    if info.get("Swarm", {}).get("LocalNodeState", "inactive") != "inactive":
+    if info.swarm.local_node_state != "inactive":
         return "restart Docker with 'systemctl restart docker', when its swarm can spare this node"
     services.restart(_UNIT)
     return None
@@ -251,47 +261,24 @@ def _started_before(file: Path) -> bool:
     return (daemon := dockerd.running()) is not None and daemon.started_at < file.stat().st_mtime
 
 
-def own_networks() -> list[str]:
+async def own_networks(socket: Path) -> list[str]:
     """Return the names of Docker's networks that have Plait's driver; none if Docker does not run."""
-    # A connection to the socket would start a Docker that was stopped.
-    networks = None if dockerd.running() is None else _query_engine("/networks")
-    return (
-        sorted(network["Name"] for network in networks if network["Driver"] == "plait")
-        if isinstance(networks, list)
-        else []
-    )
-
-
-def needs_resolver() -> bool:
-    """Whether a container on Plait takes its DNS servers from dockerd; True if Docker does not answer."""
-    containers, networks = _query_engine("/containers/json"), set(own_networks())
-    if not isinstance(containers, list):
-        return True
-    ids = (
-        container["Id"]
-        for container in containers
-        if networks & {*(container["NetworkSettings"]["Networks"] or ())}
-    )
-    shown = (_query_engine(f"/containers/{id}/json") or {} for id in ids)
-    return any("HostConfig" in container and not container["HostConfig"].get("Dns") for container in shown)
-
-
-def _engine_info() -> dict[str, Any] | None:
-    info = _query_engine("/info")
-    return info if isinstance(info, dict) and "ContainersRunning" in info else None
-
-
-def _query_engine(path: str) -> Any:
-    """Return the answer to a GET of the Engine API; None without one."""
     try:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(_TIMEOUT_S)
-            connection.connect(str(_SOCKET))
-            connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
-            with connection.makefile("rb") as answer:
-                return json.loads(answer.read().partition(b"\r\n\r\n")[2])
-    except (OSError, ValueError):
-        return None
+        networks = await DockerEngine.at(socket, timeout_s=_TIMEOUT_S).networks()
+    except TROUBLE:
+        return []
+    return sorted(network.name for network in networks if network.driver == DRIVER)
+
+
+async def needs_resolver(socket: Path) -> bool:
+    """Whether a container on Plait takes its DNS servers from dockerd; True if Docker does not answer."""
+    engine, ours = DockerEngine.at(socket, timeout_s=_TIMEOUT_S), set(await own_networks(socket))
+    try:
+        ids = [listed.id for listed in await engine.containers() if ours.intersection(listed.networks)]
+        containers = await engine.inspect(ids)
+    except TROUBLE:
+        return True
+    return any(container.state.running and not container.host_config.dns for container in containers)
 
 
 def _answers_containers(server: str) -> bool:

@@ -18,6 +18,7 @@ GATEWAY_BRIDGE = "docker_gwbridge"
 """The network that Docker adds to a container whose other networks have no gateway."""
 DRIVER, BRIDGE = "plait", "bridge"
 COMPOSE_PROJECT = "com.docker.compose.project"
+INTERFACE_NAME = "com.docker.network.endpoint.ifname"
 _LONGEST_STEM = 54
 
 

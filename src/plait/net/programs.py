@@ -5,8 +5,10 @@ cancelled while it starts one with pipes may wait for ever.
 """
 
 import errno
+import socket
 import subprocess
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -54,6 +56,22 @@ def run(
     except subprocess.TimeoutExpired:
         raise TimeoutError(errno.ETIMEDOUT, f"timed out after {timeout_s:g} seconds", command[0]) from None
     return Result(done.returncode, done.stdout, done.stderr)
+
+
+@contextmanager
+def connected(*command: str) -> Iterator[socket.socket]:
+    """Run a program during the block, and yield a socket to its input and output. Raises OSError."""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        descriptor = theirs.fileno()
+        with subprocess.Popen(
+            command, stdin=descriptor, stdout=descriptor, stderr=subprocess.DEVNULL
+        ) as child:
+            theirs.close()
+            try:
+                yield ours
+            finally:
+                child.kill()
 
 
 def launch(*command: str, descriptors: Collection[int] = ()) -> Child:

@@ -1,6 +1,7 @@
 """HTTP/1.1 by unix sockets, which container engines use with their plugins and their clients."""
 
 import asyncio
+import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
@@ -57,10 +58,20 @@ async def whole(portions: AsyncGenerator[bytes, None], target: str) -> bytes:
 
 
 async def listen(
-    path: Path, method: str, target: str, body: bytes = b"", *, content_type: str = "application/json"
+    peer: Path | socket.socket,
+    method: str,
+    target: str,
+    body: bytes = b"",
+    *,
+    content_type: str = "application/json",
 ) -> AsyncGenerator[bytes, None]:
     """Yield the answer to a request in portions: first an empty one, when the answer has begun."""
-    reader, writer = await asyncio.open_unix_connection(path)
+    if isinstance(peer, socket.socket):
+        reader, writer = await asyncio.open_unix_connection(sock=peer)
+        path = "the other end"
+    else:
+        reader, writer = await asyncio.open_unix_connection(peer)
+        path = str(peer)
     try:
         stream = HttpStream(h11.CLIENT, reader, writer)
         headers = [("Host", "engine"), ("Connection", "close")]

@@ -4,11 +4,11 @@ import pytest
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, page, problems
 
-from plait.docker.driver.protocol import INTERFACE_NAME
 from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
+from plait.model.docker import INTERFACE_NAME
 
 pytestmark = pytest.mark.slow
 

@@ -10,9 +10,9 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.docker.containers.dns_servers import DnsServers
 from plait.docker.driver.networks import DockerNetworks
-from plait.docker.engine import Container, DockerEngine
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.view.records import Change
+from plait.net.docker.containers import Container
 from plait.store.memory import MemoryStore
 
 
@@ -35,7 +35,7 @@ async def test_a_container_that_misses_remote_names_is_reported(tmp_path, settin
     port = Port(id="p", name="web", network="n", mac="02:00:00:00:00:01", host="h1", other_names=other_names)
     neighbour = Endpoint(network="n", port="r", mac="02:00:00:00:00:02", host=host)
     engine.change([Change(Port, "p", port), Change(Endpoint, "r", neighbour)])
-    servers = DnsServers(site, DockerNetworks(site), DockerEngine.of(site))
+    servers = DnsServers(site, DockerNetworks(site), site.docker_engine())
     await servers.follow(msgspec.convert(STOPPED | {"HostConfig": settings}, Container), [port])
     is_reported = any("'web' finds no names" in state and reason in state for state in states)
     assert is_reported == (bool(reason) and host == "h2" and not has_agent)

@@ -13,7 +13,7 @@ class Docker:
         self.unlocked, self.inspections = {name: asyncio.Event() for name in names}, 0
 
     async def containers(self):
-        return [SimpleNamespace(id=name, title=name, may_join=lambda *_: True) for name in self.unlocked]
+        return [SimpleNamespace(id=name, name=name, may_join=lambda *_: True) for name in self.unlocked]
 
     async def container(self, id):
         self.inspections += 1

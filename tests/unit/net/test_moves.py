@@ -4,11 +4,11 @@ import pytest
 from tests.unit.net.test_firewall import iptables, nft
 
 from plait.docker.adoption import firewall
-from plait.docker.adoption.engine import PresentNetwork
 from plait.docker.adoption.facts import Server
 from plait.docker.adoption.plan import Plan, Step
 from plait.docker.adoption.records import Adoption
 from plait.model.docker import AddressPool, NetworkDefinition
+from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
 from plait.net.firewall.moves import Subnet, closes_only_proxy, differences

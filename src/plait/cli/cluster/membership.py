@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from plait.cli import interrupts
 from plait.cli.cluster import firewall, managers
 from plait.cli.cluster.managers import DURATIONS, invite
 from plait.cli.cluster.recovery import recover
@@ -310,11 +311,11 @@ def uninstall() -> None:
     from plait.cli.cluster.removal import clear_switch, leave_mesh
     from plait.cluster import docker
 
-    if networks := docker.own_networks():
-        say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
-        say("to keep an adopted one, install Plait again, and run 'plait docker adopt --undo NETWORK'")
     carry_out(docker.undo_steps(say))
     options = options_with({})
+    if networks := interrupts.run(docker.own_networks(options.docker_engine)):
+        say(f"stays: Docker's networks with the driver 'plait': 'docker network rm {' '.join(networks)}'")
+        say("to keep an adopted one, install Plait again, and run 'plait docker adopt --undo NETWORK'")
     leave_mesh(options)
     clear_switch(options)
 

@@ -48,7 +48,7 @@ _REQUEST = re.compile(
     r"GET /(containers/(\w+/)?json|networks(/\w+)?|swarm|services|events)(\?[\w=%.]+)?"
     r"|POST /containers/\w+/start"
 )
-"""The requests of `docker/engine.py`."""
+"""The requests of `net/docker/engine.py` that a controller needs."""
 
 
 class Relay:

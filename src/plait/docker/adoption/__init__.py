@@ -15,5 +15,6 @@ The agent takes the steps:
 
 records      the networks that Docker is to have
 keeper       answers the command, and keeps Docker equal to the records
+members      a network's containers, with their settings
 swap         replaces one network under its containers
 """

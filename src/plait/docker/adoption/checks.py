@@ -6,16 +6,18 @@ An obstacle would open something, cut a container off, or keep it from starting.
 from collections.abc import Iterator
 from ipaddress import ip_network
 
-from plait.docker.adoption.engine import Inspection, PresentNetwork
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
+from plait.docker.adoption.members import member_of
 from plait.docker.adoption.plan import Finding
 from plait.docker.adoption.records import Adoption
-from plait.docker.driver.protocol import INTERFACE_NAME, interface_prefix
+from plait.docker.driver.protocol import interface_prefix
 from plait.frontends.engines import labels, options
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
+from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, INTERFACE_NAME, NetworkDefinition
 from plait.model.messages import Message
 from plait.model.topology import span
+from plait.net.docker.containers import Container
+from plait.net.docker.networks import PresentNetwork
 
 _LOST_OPTIONS = ("com.docker.network.bridge.name", "com.docker.network.bridge.trusted_host_interfaces")
 _FORGETS_MAC = range(25, 29)
@@ -33,13 +35,12 @@ def foreign_kind(network: PresentNetwork) -> str:
     return "" if network.is_local else "it belongs to a swarm"
 
 
-def bindings(container: Inspection) -> Iterator[tuple[str, str, str]]:
+def bindings(container: Container) -> Iterator[tuple[str, str, str]]:
     """Yield each published port like `80/tcp`, with the host's address and port as given, or ""."""
-    given = container.host_config.get("PortBindings") or {}
-    for port, places in given.items():
-        yield from ((port, at.get("HostIp", ""), at.get("HostPort", "")) for at in places or ())
-    if container.host_config.get("PublishAllPorts"):
-        exposed = container.shown["Config"].get("ExposedPorts") or ()
+    yield from container.bindings
+    if container.host_config.publish_all_ports:
+        given = container.host_config.port_bindings or {}
+        exposed = container.config.exposed_ports or ()
         yield from ((port, "", "") for port in exposed if port not in given)
 
 
@@ -49,8 +50,8 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
     keeps_addresses = adoption.swap is None or adoption.swap.keeps_addresses
     renumbered = []
     for container in server.members(name):
-        member, subject = container.member_of(name), f"container {container.name!r}"
-        mode, present = container.host_config["NetworkMode"], server.networks.get(name)
+        member, subject = member_of(container, name), f"container {container.name!r}"
+        mode, present = container.host_config.network_mode, server.networks.get(name)
         if present is not None and mode not in server.networks and present.id.startswith(mode):
             problem = (
                 f"containers name network {name!r} by its id, so an empty network gets that id as its name"
@@ -75,10 +76,9 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
         )
 
 
-def _of_process(server: Server, container: Inspection, network: NetworkDefinition) -> Iterator[Finding]:
-    subject, config = f"container {container.name!r}", container.host_config
-    added = {capability.upper().removeprefix("CAP_") for capability in config.get("CapAdd") or ()}
-    if config.get("Privileged") or added & {"NET_ADMIN", "ALL"}:
+def _of_process(server: Server, container: Container, network: NetworkDefinition) -> Iterator[Finding]:
+    subject = f"container {container.name!r}"
+    if container.has_net_admin:
         problem = f"{subject} loses any routes and addresses that it has given its interfaces"
         yield Message(problem, "restart it afterwards if it is a VPN")
     known = (server.networks[name].definition for name in container.networks if name in server.networks)
@@ -124,8 +124,8 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
         yield from _of_endpoint(container, wanted.name)
 
 
-def _of_endpoint(container: Inspection, network: str) -> Iterator[Finding]:
-    subject, settings = f"container {container.name!r}", container.member_of(network).settings
+def _of_endpoint(container: Container, network: str) -> Iterator[Finding]:
+    subject, settings = f"container {container.name!r}", member_of(container, network).settings
     for option, value in settings.get("DriverOpts", {}).items():
         if option == INTERFACE_NAME and value != f"{interface_prefix(value)}0":
             yield Message(f"{subject} may lose the interface name {value!r}", "choose one that ends in 0")
@@ -139,7 +139,7 @@ def _of_endpoint(container: Inspection, network: str) -> Iterator[Finding]:
 def of_merger(server: Server, name: str, shared: ClusterNetwork) -> Iterator[Finding]:
     """Yield the addresses and names that this host's containers have in common with those that they join."""
     for container in server.members(name):
-        member = container.member_of(name)
+        member = member_of(container, name)
         for port in (port for port in shared.ports if port.host != server.host):
             both = f"container {container.name!r} and {port.container_name or port.name!r} on {port.host}"
             for address in sorted(set(member.fixed).intersection(port.ips)):

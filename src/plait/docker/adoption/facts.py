@@ -9,7 +9,6 @@ from pathlib import Path
 import msgspec
 
 from plait.agent.api.calls import CallFailed, call
-from plait.docker.adoption.engine import TROUBLE, Inspection, NetworkEngine, PresentNetwork
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState
 from plait.frontends.engines.labels import workload_of
 from plait.intent.lookup import listing
@@ -20,6 +19,10 @@ from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import links
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import TROUBLE
+from plait.net.docker.networks import PresentNetwork
+from plait.net.docker.selection import agents_engine
 from plait.net.namespaces import NamespaceUnusable, output
 from plait.store import keys
 from plait.store.api import Store
@@ -63,7 +66,7 @@ class Server:
 
     host: str
     networks: Mapping[str, PresentNetwork]
-    containers: Sequence[Inspection] = ()
+    containers: Sequence[Container] = ()
     adoptions: Mapping[str, Adoption] = field(default_factory=dict)
     routes: Sequence[links.Reached] = ()
     version: int = 0
@@ -73,7 +76,7 @@ class Server:
     filtered: Collection[str] = ()
     shared: Collection[str] = ()
 
-    def members(self, network: str) -> list[Inspection]:
+    def members(self, network: str) -> list[Container]:
         return [container for container in self.containers if network in container.networks]
 
     def projects(self, network: str) -> set[str]:
@@ -141,16 +144,19 @@ async def host_state(socket: str) -> HostState:
 
 async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
     state = await host_state(socket)
-    engine, defaults = NetworkEngine(Path(state.engine)), NetworkDefinition(name="")
+    engine, defaults = await agents_engine(state.engine), NetworkDefinition(name="")
     try:
-        info, networks, containers = await engine.info(), await engine.networks(), await engine.containers()
+        info, networks, containers = (
+            await engine.info(),
+            await engine.networks_by_name(),
+            await engine.inspect(),
+        )
         if with_defaults:
             defaults = await engine.default_bridge(f"plait-trial-{secrets.token_hex(4)}")
     except TROUBLE as error:
         raise Invalid(f"Docker does not answer at {state.engine} ({error})", "start it") from None
     networks.pop(RESERVATION, None)
     bridges = {network.device for network in networks.values() if network.definition.driver == BRIDGE}
-    major = info["ServerVersion"].partition(".")[0]
     return Server(
         host=state.host,
         networks=networks,
@@ -159,9 +165,9 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         filtered=state.filtered,
         shared=state.shared,
         routes=[route for route in links.in_any_table() if route.device not in (*bridges, DEVICE)],
-        version=int(major) if major.isdecimal() else 0,
+        version=info.major_version,
         defaults=defaults,
-        ranges=[pool["Base"] for pool in info.get("DefaultAddressPools") or ()],
+        ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),
     )
 

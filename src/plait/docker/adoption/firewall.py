@@ -7,7 +7,6 @@ from ipaddress import ip_network
 from typing import Literal
 
 from plait.docker.adoption.checks import bindings
-from plait.docker.adoption.engine import PresentNetwork
 from plait.docker.adoption.facts import Server
 from plait.docker.adoption.plan import Finding, Plan
 from plait.frontends.engines import options
@@ -16,6 +15,7 @@ from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
 from plait.model.host_uplink import DEVICE, EVERY_ADDRESS, SUBNETS, version_of
 from plait.model.messages import Message
 from plait.model.topology import span
+from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall import listing, moves
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
 from plait.net.host_uplink import link

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from ipaddress import ip_network
-from pathlib import Path
 from typing import Any
 
 import structlog
@@ -18,7 +17,7 @@ from msgspec.structs import replace
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.docker.adoption.engine import TROUBLE, NetworkEngine, PresentNetwork
+from plait.docker.adoption.members import release_ids
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState, Member, Swap
 from plait.docker.adoption.swap import NetworkSwap, is_as_wanted
 from plait.docker.driver.networks import DockerNetworks
@@ -33,6 +32,8 @@ from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
 from plait.model.topology import span
+from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.docker.networks import PresentNetwork
 from plait.net.unix_http import HttpError
 from plait.retry import Retry
 from plait.store import keys
@@ -52,7 +53,7 @@ class AdoptedNetworks(Part):
         self._site = site
         self._networks = networks
         self._adoptions = networks.adoptions
-        self._engine = NetworkEngine(Path(site.config.docker_engine))
+        self._engine = DockerEngine.at(site.config.docker_engine)
         self._working = asyncio.Lock()
         self._is_due, self._is_used = asyncio.Event(), asyncio.Event()
 
@@ -89,7 +90,7 @@ class AdoptedNetworks(Part):
     async def _follow_docker(self) -> None:
         async for retry in Retry():
             with suppress(*TROUBLE):
-                async with aclosing(self._engine.changes()) as changes:
+                async with aclosing(self._engine.network_changes()) as changes:
                     async for _ in changes:
                         self._is_due.set()
                         retry.succeeded()
@@ -126,7 +127,7 @@ class AdoptedNetworks(Part):
 
     async def _reconcile(self) -> bool:
         """Return whether all work is done."""
-        present = await self._engine.networks()
+        present = await self._engine.networks_by_name()
         await self._recover_records(present)
         for name, adoption in self._adoptions.by_name.items():
             if adoption.swap is None and name not in present:
@@ -143,9 +144,9 @@ class AdoptedNetworks(Part):
             await self._reserve()
         except HttpError as error:
             failures.append(fault_kinds.SUBNETS_UNRESERVED(reason=error))
-        faults = self._faults(await self._engine.networks())
+        faults = self._faults(await self._engine.networks_by_name())
         self._site.engine.faults.set("adopted networks", *failures, *faults)
-        await self._engine.release_ids(present)
+        await release_ids(self._engine, present)
         return not failures
 
     async def _recover_records(self, present: Mapping[str, PresentNetwork]) -> None:
@@ -169,14 +170,14 @@ class AdoptedNetworks(Part):
 
     async def _reserve(self) -> None:
         """Hold exactly the adopted subnets in Docker's allocator, as far as they are free there."""
-        present = await self._engine.networks()
+        present = await self._engine.networks_by_name()
         adopted = (adoption.wanted for adoption in self._adoptions.by_name.values() if adoption.is_on_plait)
         prefixes = sorted({p for wanted in adopted for p in wanted.prefixes if not _holders(p, present)})
         listed = {options.RESERVATION: ",".join(prefixes)}
         if (former := present.get(RESERVATION)) is not None:
             if former.definition.driver != DRIVER or listed.items() <= former.definition.options.items():
                 return
-            await self._engine.remove(former.id)
+            await self._engine.remove_network(former.id)
         if prefixes:
             versions = {span(prefix).version for prefix in prefixes}
             reservation = NetworkDefinition(
@@ -187,7 +188,7 @@ class AdoptedNetworks(Part):
                 has_ipv4=4 in versions,
                 has_ipv6=6 in versions,
             )
-            await self._engine.create(reservation, allocator="default")
+            await self._engine.create_network(reservation, allocator="default")
 
     # -- one network
 
@@ -212,7 +213,7 @@ class AdoptedNetworks(Part):
     async def _swap(self, name: str) -> None:
         adoption, swap = self._under_way(name)
         steps = NetworkSwap(self._engine, self._networks, name, swap, partial(self._save_members, name))
-        present = (await self._engine.networks()).get(name)
+        present = (await self._engine.networks_by_name()).get(name)
         is_restoring = swap.is_final and swap.former is None
         if present is not None and (is_restoring or is_as_wanted(present, adoption.wanted)):
             await steps.connect(present.id, present.definition)

@@ -313,7 +313,7 @@ class Planner:
                 given.pop(options.HOST_BINDING, None)
                 given[options.LISTEN] = EVERY_ADDRESS[4]  # Only Docker's proxy serves clients of IPv6.
         ends = [container.networks[bridge.name] for container in self.server.members(bridge.name)]
-        gateways = [end[key] for end in ends for key in ("Gateway", "IPv6Gateway") if end.get(key)]
+        gateways = [gateway for end in ends for gateway in (end.gateway, end.gateway_v6) if gateway]
 
         def with_gateway(pool: AddressPool) -> AddressPool:
             in_force = (gateway for gateway in gateways if span(pool.prefix).covers(span(gateway)))

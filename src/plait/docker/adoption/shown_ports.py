@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from plait.docker.adoption.checks import bindings
-from plait.docker.adoption.engine import Inspection
 from plait.docker.adoption.facts import Server
 from plait.docker.adoption.plan import Finding
 from plait.docker.traefik.routes import refusals
@@ -19,6 +18,7 @@ from plait.model import traefik
 from plait.model.checks import Invalid
 from plait.model.docker import NetworkDefinition
 from plait.model.messages import Message, remedy_of
+from plait.net.docker.containers import Container
 
 _NOT_BY_DEFAULT = re.compile(r"providers.docker.exposedbydefault=(false|f|0)$", re.IGNORECASE)
 
@@ -36,35 +36,28 @@ def findings(server: Server, network: NetworkDefinition) -> Iterator[Finding]:
         if _is_traefik(reader):
             for container in members:
                 yield from _of_route(container, reader)
-        elif any(
-            mount.get("Source", "").endswith("docker.sock") for mount in reader.shown.get("Mounts") or ()
-        ):
+        elif any(mount.source.endswith("docker.sock") for mount in reader.mounts or ()):
             problem = (
                 f"container {reader.name!r} uses Docker's socket, which will show no ports of containers"
             )
             yield Message(problem, "if it is a proxy, name their ports in its settings")
 
 
-def _shown_ports(container: Inspection) -> list[int]:
+def _shown_ports(container: Container) -> list[int]:
     """Return the container's ports that Docker shows, or would show after its start."""
-    shown = container.shown
-    ports = (
-        shown["NetworkSettings"].get("Ports")
-        if container.has_process
-        else shown["Config"].get("ExposedPorts")
-    )
+    ports = container.network_settings.ports if container.has_process else container.config.exposed_ports
     return [int(number) for port in ports or () if (number := port.partition("/")[0]).isdecimal()]
 
 
-def _is_traefik(container: Inspection) -> bool:
+def _is_traefik(container: Container) -> bool:
     """The image `traefik/whoami` is none."""
-    names = container.shown["Config"].get("Image", ""), container.shown.get("Path", "")
+    names = container.config.image, container.path
     return any(re.search(r"(^|/)traefik($|[:@])", name) for name in names)
 
 
-def _of_route(container: Inspection, proxy: Inspection) -> Iterator[Finding]:
+def _of_route(container: Container, proxy: Container) -> Iterator[Finding]:
     """Yield the loss of a container's routes, if Traefik's Docker provider takes their port from Docker."""
-    settings = *(proxy.shown.get("Args") or ()), *(proxy.shown["Config"].get("Env") or ())
+    settings = *(proxy.args or ()), *(proxy.config.env or ())
     is_enabled = traefik.is_enabled(container.labels)
     is_neighbour = not proxy.networks.keys().isdisjoint(container.networks)
     if not (is_neighbour or "host" in proxy.networks) or (

@@ -14,11 +14,14 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from plait.docker.adoption.engine import GAP, Inspection, NetworkEngine, PresentNetwork
+from plait.docker.adoption.members import inspect_member, inspect_members, keep_id, member_of
 from plait.docker.adoption.records import Member, Swap
 from plait.docker.driver.networks import DockerNetworks
 from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
 from plait.model.topology import span
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
+from plait.net.docker.networks import GAP, PresentNetwork
 from plait.net.unix_http import HttpError
 
 _ATTEMPTS = 3
@@ -51,11 +54,11 @@ def with_gaps(pool: AddressPool, members: Sequence[Member]) -> AddressPool:
 
 
 class NetworkSwap:
-    """One attempt for the network `name`. `save` puts members on disk. Methods raise as `NetworkEngine`."""
+    """One attempt for the network `name`. `save` puts members on disk. Methods raise as `DockerEngine`."""
 
     def __init__(
         self,
-        engine: NetworkEngine,
+        engine: DockerEngine,
         networks: DockerNetworks,
         name: str,
         swap: Swap,
@@ -74,7 +77,7 @@ class NetworkSwap:
             containers = await self._note_members()
             try:
                 await self._disconnect(c for c in containers if c.has_endpoint(self._name))
-                return await self._engine.remove(present.id)
+                return await self._engine.remove_network(present.id)
             except HttpError:
                 if not attempts_left:
                     raise
@@ -85,21 +88,21 @@ class NetworkSwap:
         await self._disconnect(await self._note_members())
         named = {member.first_network for member in self._members.values()} - {self._name}
         for id in filter(_ID.fullmatch, named):
-            await self._engine.keep_id(id, self._name)
+            await keep_id(self._engine, id, self._name)
         if wanted.driver == DRIVER:
             pools = tuple(AddressPool(pool.prefix, pool.gateway) for pool in wanted.pools)
-            return await self._engine.create(replace(wanted, pools=pools), allocator=DRIVER)
+            return await self._engine.create_network(replace(wanted, pools=pools), allocator=DRIVER)
         pools = tuple(with_gaps(pool, list(self._members.values())) for pool in wanted.pools)
-        return await self._engine.create(replace(wanted, pools=pools), allocator="default")
+        return await self._engine.create_network(replace(wanted, pools=pools), allocator="default")
 
     async def connect(self, id: str, wanted: NetworkDefinition) -> None:
         """Connect all members to the network, and start those that have failed for the lack of it."""
         members = sorted((self._within(member, wanted) for member in self._members.values()), key=_turn)
         inspected = await asyncio.gather(
-            *(self._engine.container(member.id, self._name) for member in members)
+            *(inspect_member(self._engine, member.id, self._name) for member in members)
         )
         pairs = zip(members, inspected, strict=True)
-        absent = [member for member, now in pairs if now and self._lacks(now) and not now.is_restarting]
+        absent = [member for member, now in pairs if now and self._lacks(now) and not now.state.restarting]
         docker = await self._networks.find(id) if wanted.driver == DRIVER else None
         fixed = [member for member in absent if member.fixed and {*member.addresses} <= {*member.fixed}]
         await _all(self._try_to_connect(member, asyncio.Event()) for member in fixed)
@@ -122,25 +125,25 @@ class NetworkSwap:
         await _all(map(self._disconnect_if_wrong, members))
         await _all(map(self._complete, members))
 
-    async def _note_members(self) -> list[Inspection]:
-        containers = await self._engine.containers(self._name)
-        present = (container.member_of(self._name) for container in containers)
+    async def _note_members(self) -> list[Container]:
+        containers = await inspect_members(self._engine, self._name)
+        present = (member_of(container, self._name) for container in containers)
         if new := {member.id: member for member in present if member.id not in self._members}:
             self._members |= new
             await self._save(tuple(self._members.values()))
         await _all(map(self._hold, containers))
         return containers
 
-    async def _hold(self, container: Inspection) -> None:
+    async def _hold(self, container: Container) -> None:
         """Stop a container between two restarts: Docker refuses to connect it, or leaks its endpoint."""
-        if container.is_restarting:
-            id = container.shown["Id"]
+        if container.state.restarting:
+            id = container.id
             self._members[id] = replace(self._members[id], is_held=True)
             await self._save(tuple(self._members.values()))
             await self._engine.stop(id)
 
-    async def _disconnect(self, containers: Iterable[Inspection]) -> None:
-        await _all(self._engine.disconnect(self._name, container.shown["Id"]) for container in containers)
+    async def _disconnect(self, containers: Iterable[Container]) -> None:
+        await _all(self._engine.disconnect(self._name, container.id) for container in containers)
 
     def _within(self, member: Member, wanted: NetworkDefinition) -> Member:
         """Return a member with only the addresses that it can keep."""
@@ -148,7 +151,7 @@ class NetworkSwap:
         kept = (at for at in member.addresses if any(prefix.covers(span(at)) for prefix in prefixes))
         return replace(member, addresses=tuple(kept))
 
-    def _lacks(self, container: Inspection) -> bool:
+    def _lacks(self, container: Container) -> bool:
         if container.has_process:
             return not container.has_endpoint(self._name)
         return self._name not in container.networks
@@ -161,10 +164,10 @@ class NetworkSwap:
 
     async def _disconnect_if_wrong(self, member: Member) -> None:
         """A container that starts without any network joins its first one, but without its settings."""
-        container = await self._engine.container(member.id, self._name)
+        container = await inspect_member(self._engine, member.id, self._name)
         if container is None or self._lacks(container):
             return
-        now = container.member_of(self._name)
+        now = member_of(container, self._name)
         has_names = set(member.settings.get("Aliases", ())) <= set(now.settings.get("Aliases", ()))
         has_addresses = set(_needed(member, container)) <= set(now.addresses)
         if not (has_names and has_addresses and member.fixed in ([], now.fixed)):
@@ -175,7 +178,7 @@ class NetworkSwap:
         """Connect a member that is still absent: with its addresses as fixed ones, or else with any."""
         refusal = None
         for attempt in range(_ATTEMPTS):
-            if (container := await self._engine.container(member.id, self._name)) is None:
+            if (container := await inspect_member(self._engine, member.id, self._name)) is None:
                 return
             await self._hold(container)  # It may have ended just before it was connected.
             if not self._lacks(container):
@@ -196,9 +199,9 @@ class NetworkSwap:
             raise refusal
 
 
-def _needed(member: Member, container: Inspection) -> tuple[str, ...]:
+def _needed(member: Member, container: Container) -> tuple[str, ...]:
     """Return the addresses that a container must keep. One that has started again needs none."""
-    is_same_run = container.has_process and container.shown["State"]["StartedAt"] == member.started_at
+    is_same_run = container.has_process and container.state.started_at == member.started_at
     return member.addresses if is_same_run else ()
 
 

@@ -11,8 +11,6 @@ from plait.docker.driver import swarm
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import interface_prefix
-from plait.docker.engine import Container as Inspected
-from plait.docker.engine import DockerEngine, EndpointSettings
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
 from plait.frontends.engines.labels import ContainerSettings
@@ -27,11 +25,14 @@ from plait.model.faults import Fault
 from plait.model.messages import Message
 from plait.model.services import Readiness
 from plait.model.topology import span
+from plait.net.docker.containers import Container as Inspected
+from plait.net.docker.containers import EndpointSettings
+from plait.net.docker.engine import DockerEngine
 
 
 def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Readiness) -> Member:
     """Return a container or a guest with its labels, and with those of its swarm's service."""
-    member = read_member(container.title, container.labels, of_service)
+    member = read_member(container.name, container.labels, of_service)
     if traefik.is_enabled(own := container.labels):
         exposed, is_proxy = container.exposed_tcp_ports, labels.TRAEFIK in own
         member = replace(
@@ -68,7 +69,7 @@ class Describer:
         problems: list[Fault | str] = []
         foreign: dict[str, bool] = {}
         """The other drivers' networks by name, and whether each has egress."""
-        names = {joined.endpoint_id: name for name, joined in container.network_settings.networks.items()}
+        names = {joined.endpoint_id: name for name, joined in container.networks.items()}
         with_gateway = await self._with_gateway(container)
         for joined in container.joined:
             docker = await self.networks.find(joined.network_id)
@@ -106,9 +107,9 @@ class Describer:
             )
         for lost in sorted(filter(None, {*losses, container.lost_network})):
             if await self.networks.find(self.networks.names.get(lost, lost)):
-                remedy = f"'docker network connect {lost} {container.title}' adds it again"
+                remedy = f"'docker network connect {lost} {container.name}' adds it again"
                 problems.append(Message("has lost its network", remedy))
-        workload = labels.workload_of(container.labels, container.title)
+        workload = labels.workload_of(container.labels, container.name)
         record = Container(
             id=container.id,
             members=tuple(members),
@@ -155,9 +156,7 @@ class Describer:
             project=docker.project,
             network=docker.network,
             engine_network=docker.id,
-            engine_name=next(
-                name for name, at in container.network_settings.networks.items() if at is joined
-            ),
+            engine_name=next(name for name, at in container.networks.items() if at is joined),
             names=tuple(_dns_names(container, joined)),
             options=ContainerSettings(groups=tuple(sorted(groups))),
             external=docker.external,
@@ -183,7 +182,7 @@ def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[Fault
     # If the plugin could not tell which container was starting, it has left the default route to another
     # network. That matters once this network has egress.
     if has_egress and lacks_default_route(container):
-        yield NO_DEFAULT_ROUTE(container=container.title)
+        yield NO_DEFAULT_ROUTE(container=container.name)
 
 
 def _name_problems(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
@@ -199,6 +198,6 @@ def _name_problems(container: Inspected, joined: EndpointSettings) -> Iterator[s
 
 def _dns_names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
     """Yield the container's names in a network, without those that are no DNS names."""
-    for name in dict.fromkeys((container.title, *(joined.aliases or ()), *(joined.dns_names or ()))):
+    for name in dict.fromkeys((container.name, *(joined.aliases or ()), *(joined.dns_names or ()))):
         with suppress(Invalid):
             yield checks.domain(name)

@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterable, Sequence
 
 from plait.agent.frontend import Site
 from plait.docker.driver.networks import DockerNetworks
-from plait.docker.engine import Container, DockerEngine, EndpointSettings, ListedNetwork
 from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.fault_kinds import NO_REMOTE_NAMES
@@ -17,6 +16,9 @@ from plait.model.faults import Fault
 from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
+from plait.net.docker.containers import Container, EndpointSettings
+from plait.net.docker.engine import DockerEngine
+from plait.net.docker.networks import ListedNetwork
 
 COMPONENT = "container names"
 _DEFAULT_BRIDGE = "bridge"
@@ -86,7 +88,7 @@ class DnsServers:
             if port.other_names is not wanted:
                 await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
             if reason and self._site.config.dns:
-                self._problems[port.id] = NO_REMOTE_NAMES(container=container.title, reason=reason)
+                self._problems[port.id] = NO_REMOTE_NAMES(container=container.name, reason=reason)
             else:
                 self._problems.pop(port.id, None)
         self._report()
@@ -133,7 +135,7 @@ class DnsServers:
 def _joined(
     container: Container, endpoint: EndpointSettings, listed: ListedNetwork, network: str
 ) -> JoinedNetwork:
-    names = container.title, *(endpoint.aliases or ()), *(endpoint.dns_names or ())
+    names = container.name, *(endpoint.aliases or ()), *(endpoint.dns_names or ())
     # A link is CONTAINER, CONTAINER:ALIAS or /CONTAINER:/CLIENT/ALIAS.
     links = ([part.rpartition("/")[2] for part in link.lower().split(":")] for link in endpoint.links or ())
     return JoinedNetwork(

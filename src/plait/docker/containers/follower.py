@@ -14,7 +14,6 @@ import asyncio
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
-import msgspec
 import structlog
 from msgspec.structs import replace
 
@@ -30,10 +29,10 @@ from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.published import PublishedPorts
 from plait.docker.driver.starting import StartingContainers
-from plait.docker.engine import Container, DockerEngine, DockerEvent
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Member, problem_of
+from plait.frontends.engines.labels import is_ours
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
@@ -41,7 +40,9 @@ from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
-from plait.net.unix_http import HttpError
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import TROUBLE
+from plait.net.docker.objects import DockerEvent
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreError
@@ -52,7 +53,8 @@ log = structlog.get_logger("plait.docker")
 HUNG_AFTER_S = 45.0
 """An inspection also waits for a start, in which Docker may wait 30 s for a plugin."""
 _ENGINE = "Docker engine"
-_TROUBLE = (OSError, HttpError, msgspec.DecodeError)
+_CHANGES = ("start", "die", "destroy", "rename", "pause", "unpause", "kill", "health_status", "update")
+"""Actions after which a container has another state, name or restart policy."""
 
 
 class _Guest(NamedTuple):
@@ -82,7 +84,7 @@ class ContainerFollower:
         self._attachments = attachments
         self._networks = networks
         self._service_labels = service_labels
-        self._engine = DockerEngine.of(site)
+        self._engine = site.docker_engine()
         self._refused = refused
         self._published = published
         self._starting = starting
@@ -139,14 +141,14 @@ class ContainerFollower:
                             await self._inspect_all()
                             self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
-                        elif event.container is not None:
-                            self._on_event(event.container, event)
+                        elif (changed := _changed_container(event)) is not None:
+                            self._on_event(changed, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
                         elif event.kind == "service":
                             self._service_labels.write_later()
                 log.info("Docker has ended, waiting for it")
-            except (*_TROUBLE, StoreError) as error:
+            except (*TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
                 if isinstance(error, StoreError):
                     self._site.engine.faults.clear(_ENGINE)
@@ -225,7 +227,7 @@ class ContainerFollower:
         self._service_labels.write_later()
         self._networks.know(await self._engine.networks())
         listed = await self._engine.containers()
-        self._titles = {container.id: container.title for container in listed}
+        self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
@@ -285,7 +287,7 @@ class ContainerFollower:
                 # Without a replica, the rest fails until the store is back.
                 self._queue.report(id, self._inspect, problems)
             problems += await self._apply(id, container, began_at)
-        except _TROUBLE as error:
+        except TROUBLE as error:
             if self._starting.has_started:
                 self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])
                 raise
@@ -318,7 +320,7 @@ class ContainerFollower:
         if (of_service := await self._service_labels.of(container.labels)) is None:
             # A new one is closed meanwhile; one that runs stays as it is.
             reason = "no manager of its swarm could read its service's labels yet"
-            return [f"container {container.title!r} waits: {reason}"]
+            return [f"container {container.name!r} waits: {reason}"]
         member = member_of(container, of_service, self._readiness(container))
         sharing = [_Guest(id, member, (*container.labels, *of_service))]
         sharing += (guest for guest in self._guests.values() if guest.owner == id)
@@ -347,7 +349,7 @@ class ContainerFollower:
         guest, before = self._guests.get(container.id), self._roster.entries.get(container.id)
         owner = self._roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
-        for name, joined in container.network_settings.networks.items():
+        for name, joined in container.networks.items():
             if docker := await self._networks.find(
                 self._networks.names.get(name) or joined.network_id or name
             ):
@@ -360,7 +362,7 @@ class ContainerFollower:
         if (of_service := await self._service_labels.of(container.labels)) is None:
             return before
         member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
-        return RosterEntry(member, labels.workload_of(container.labels, container.title), addresses)
+        return RosterEntry(member, labels.workload_of(container.labels, container.name), addresses)
 
     async def _note_guest(self, id: str, container: Container | None) -> None:
         """Note whether a container is a labelled guest, and have its present and former owner inspected."""
@@ -383,3 +385,14 @@ class ContainerFollower:
             seen.add(owner.owner)
             owner = await self._engine.container(owner.owner)
         return owner if owner is not None and owner.owner is None else None
+
+
+def _changed_container(event: DockerEvent) -> str | None:
+    """Return the container that has another place, name or state now."""
+    if event.kind == "network" and event.action in ("connect", "disconnect"):
+        return event.actor.attributes.get("container")
+    if event.kind != "container":
+        return None
+    # The attributes include its labels. Those of a guest have to filter its owner before it starts.
+    is_labelled = event.action == "create" and any(map(is_ours, event.actor.attributes))
+    return event.actor.id if is_labelled or event.action.partition(":")[0] in _CHANGES else None

@@ -14,8 +14,8 @@ import structlog
 from plait.agent.frontend import Site
 from plait.docker.driver.endpoints import DockerEndpoints, key_of
 from plait.docker.driver.networks import DockerNetworks
-from plait.docker.engine import Container
 from plait.frontends.attachments import Attachments
+from plait.net.docker.containers import Container
 
 log = structlog.get_logger("plait.docker")
 

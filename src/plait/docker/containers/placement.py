@@ -20,7 +20,6 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.docker.engine import Container, DockerEngine, ListedContainer
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
@@ -30,6 +29,8 @@ from plait.model.docker import OVERRIDE_FILE, DockerNetwork
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import SERVICE_MISPLACED
 from plait.model.faults import Fault
+from plait.net.docker.containers import Container, ListedContainer
+from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 from plait.store import keys
 
@@ -131,7 +132,7 @@ class PlacementGuard:
             self._stopped.pop(id, None)
             return []
         origin = _composed(container.labels)
-        named = {"container": container.title, "workload": f"{origin.project}/{origin.service}"}
+        named = {"container": container.name, "workload": f"{origin.project}/{origin.service}"}
         if not container.state.running:
             refusal = self._refusal(origin, self._stopped.get(id, ()))
             return [SERVICE_MISPLACED(state="was stopped", hosts=refusal.hosts, **named)] if refusal else []
@@ -144,8 +145,8 @@ class PlacementGuard:
         if self._refusal(origin, projects):
             await self._site.own.refresh()
         if refusal := self._refusal(origin, projects):
-            if (started_at := container.state.started_at) and started_at.timestamp() > refusal.since:
-                log.info("another host's service is stopped", container=container.title, hosts=refusal.hosts)
+            if container.state.has_started_after(refusal.since):
+                log.info("another host's service is stopped", container=container.name, hosts=refusal.hosts)
                 self._stopped[id] = projects
                 with suppress(HttpError):  # A relay passes no such request on.
                     await self._engine.stop(id)
@@ -172,7 +173,7 @@ class PlacementGuard:
         with suppress(*UNAVAILABLE):
             async with asyncio.timeout(_ANSWERS_WITHIN_S):
                 refused = {
-                    listed.title: listed
+                    listed.name: listed
                     for listed in await self._engine.containers()
                     if listed.state not in ("running", "paused")
                     and self._refusal(_composed(listed.labels), [docker.project])

@@ -18,10 +18,11 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.driver.protocol import SOCKET
-from plait.docker.engine import Container, DockerEngine
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import IntentError, Taken
 from plait.model.checks import Invalid
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 from plait.store import keys
 from plait.store.api import StoreError
@@ -91,7 +92,7 @@ class RefusedStarts:
             return ()
         if not refusal.is_lasting:
             self._queue.begin(id, self._start)
-        return [f"container {container.title!r} could not start, because {refusal.reason}"]
+        return [f"container {container.name!r} could not start, because {refusal.reason}"]
 
     def _save(self, refusals: list[_Refusal]) -> None:
         self._refusals = refusals[-_REMEMBERED:]
@@ -108,7 +109,7 @@ class RefusedStarts:
 
     def _note_losses(self, id: str, container: Container | None, refused_in: str) -> None:
         suspects = {*self.losses.pop(id, ()), refused_in} - {""}
-        if container is not None and (lost := suspects - container.network_settings.networks.keys()):
+        if container is not None and (lost := suspects - container.networks.keys()):
             self.losses[id] = frozenset(lost)
         self._site.own.records.note(_LOSSES, id, sorted(self.losses.get(id, ())) or None)
 
@@ -119,7 +120,7 @@ class RefusedStarts:
             return True
         if refusal.needs_store:
             await self._site.store.get([keys.host(self._site.config.host)])
-        log.info("container is started again", container=container.title)
+        log.info("container is started again", container=container.name)
         with suppress(HttpError):  # The next attempt finds the new error in the container's state.
             if container.lost_network is not None:
                 await self._engine.connect(container.lost_network, id)

@@ -17,11 +17,11 @@ import msgspec
 import structlog
 
 from plait.agent.frontend import Site
-from plait.docker.engine import DockerEngine
 from plait.frontends.engines import labels
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import Stale
+from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, Delete, KeyAt, Put, Write

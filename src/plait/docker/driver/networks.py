@@ -31,7 +31,6 @@ from plait.agent.frontend import Site
 from plait.agent.replica.records import NeedsStore
 from plait.docker.adoption.records import Adoptions, ExpectedAddresses
 from plait.docker.driver.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
-from plait.docker.engine import ListedNetwork
 from plait.frontends.engines import options
 from plait.frontends.engines.labels import is_ours
 from plait.frontends.engines.options import NetworkOptions
@@ -53,6 +52,7 @@ from plait.model.codec import decode
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import Network, Subnet
 from plait.model.view.records import RoutedSubnet
+from plait.net.docker.networks import ListedNetwork
 from plait.store import keys
 from plait.store.api import StoreUnavailable
 

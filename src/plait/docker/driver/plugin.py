@@ -52,7 +52,6 @@ from plait.docker.driver.starting import (
     other_networks,
 )
 from plait.docker.driver.swarm import SwarmPools, is_swarm_pool
-from plait.docker.engine import DockerEngine, ListedContainer
 from plait.docker.legacy.successors import Successors
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
@@ -65,6 +64,7 @@ from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Subnet
+from plait.net.docker.containers import ListedContainer
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.net.unix_http import serving
@@ -92,7 +92,7 @@ class DockerPlugin(Part):
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site
-        self._engine = DockerEngine.of(site)
+        self._engine = site.docker_engine()
         self._starting = StartingContainers(self._engine)
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
@@ -349,8 +349,8 @@ class DockerPlugin(Part):
         for listed in starting:
             if (of_service := await self.service_labels.of(listed.labels or {})) is None:
                 return None
-            member = read_member(listed.title, listed.labels or {}, of_service)
-            candidates.append((member, labels.workload_of(listed.labels or {}, listed.title)))
+            member = read_member(listed.name, listed.labels or {}, of_service)
+            candidates.append((member, labels.workload_of(listed.labels or {}, listed.name)))
         if len({member.settings.domains for member, _ in candidates}) == 1:
             with suppress(IntentError, Invalid, StoreError):
                 await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)

@@ -12,6 +12,7 @@ import msgspec
 
 from plait.intent import Stale
 from plait.model.checks import Invalid
+from plait.model.docker import INTERFACE_NAME
 from plait.net.http_server import HttpResponse
 
 MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
@@ -23,7 +24,6 @@ ADDRESS_TYPE = "RequestAddressType"
 GENERIC = "com.docker.network.generic"
 INTERNAL = "com.docker.network.internal"
 PUBLISHED = "com.docker.network.portmap"
-INTERFACE_NAME = "com.docker.network.endpoint.ifname"
 
 DOCKERS_OWN = "LocalDefault"
 """The address space of Docker's own IPAM driver."""

@@ -18,7 +18,6 @@ from plait.agent.frontend import Site
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import PortBinding
-from plait.docker.engine import Container as Inspected
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container
 from plait.frontends.publishing import external_of, has_router_egress, outside_of, publish_here
@@ -35,9 +34,11 @@ from plait.model.external import FIRST_SHARED_PORT, Publication
 from plait.model.host_uplink import listen_addresses, version_of
 from plait.model.messages import Message
 from plait.model.policy import Protocol
+from plait.net.docker.containers import Container as Inspected
 from plait.store import keys
 
 _PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}
+_NUMBERS = {protocol.name.lower(): number for number, protocol in _PROTOCOLS.items()}
 _FIRST_FREE = 20000
 """Where numbers begin that are chosen; they end below those that connections from inside leave with."""
 _TRIES = 100
@@ -71,7 +72,7 @@ class PublishedPorts:
     ) -> list[str]:
         """Compare the ports that a container asks for with those in force, and return the problems."""
         gateway = next((end for end in container.joined if (end.endpoint_id,) == record.gateways[:1]), None)
-        if gateway is None or not (bindings := container.bindings):
+        if gateway is None or not (bindings := _bindings_of(container)):
             return []
         docker = await self._networks.find(gateway.network_id)
         port = await self._endpoints.port(gateway.endpoint_id)
@@ -223,3 +224,23 @@ def _candidate_ports(docker: DockerNetwork, binding: PortBinding) -> list[PortNu
         numbers = random.sample(range(_FIRST_FREE, FIRST_SHARED_PORT), _TRIES)
     listen = listen_addresses([binding.host_ip or docker.listen])
     return [PortNumber(number, binding.port, protocol, listen=listen) for number in numbers]
+
+
+def _bindings_of(container: Inspected) -> list[PortBinding]:
+    """Return the ports of `--publish`, as Docker names them to a plugin. It leaves out those not exposed."""
+    bindings = []
+    for port, host_ip, host_port in container.bindings:
+        number, _, protocol = port.partition("/")
+        if port not in (container.config.exposed_ports or ()) or not number.isdecimal():
+            continue
+        numbers = [int(text) for text in host_port.split("-") if text.isdecimal()] or [0]
+        bindings.append(
+            PortBinding(
+                proto=_NUMBERS.get(protocol or "tcp", 0),
+                port=int(number),
+                host_ip=host_ip,
+                host_port=numbers[0],
+                host_port_end=numbers[-1],
+            )
+        )
+    return bindings

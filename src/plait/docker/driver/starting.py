@@ -14,13 +14,11 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-import msgspec
-
 from plait.docker.containers.service_labels import SERVICE_ID
-from plait.docker.engine import DockerEngine, ListedContainer
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
-from plait.net.unix_http import HttpError
+from plait.net.docker.containers import ListedContainer
+from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.tasks import SharedWork
 
 _LISTS_WITHIN_S = 1.0
@@ -30,7 +28,6 @@ _BUSY_LISTS_WITHIN_S = 10.0
 _INSPECTS_WITHIN_S = 0.25
 """If no inspection returns for so long, Docker works on all remaining candidates."""
 _AT_ONCE = 16
-_TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 
 
 class StartingContainers:
@@ -54,14 +51,14 @@ class StartingContainers:
         `by_networks`: the answer depends on the container's other networks.
         """
         found = None
-        with suppress(*_TROUBLE):
+        with suppress(*TROUBLE):
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
                 found = [
                     listed for listed in await self._listing.after_now() if listed.may_join(network, names)
                 ]
                 if len({_traits(container, facts, by_networks=by_networks) for container in found}) > 1:
                     title = (await self._engine.endpoint_names(network)).get(endpoint)
-                    return [container for container in found if container.title == title] or found
+                    return [container for container in found if container.name == title] or found
         return found
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
@@ -69,10 +66,10 @@ class StartingContainers:
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
                 listed = await self._listing.after_now()
-        except _TROUBLE:
+        except TROUBLE:
             return None
         remaining = {
-            container.id: container.title if container.title in titles else ""
+            container.id: container.name if container.name in titles else ""
             for container in listed
             if container.may_join(network, names)
         }
@@ -100,7 +97,7 @@ class StartingContainers:
 
     async def _inspect(self, id: str) -> None:
         try:
-            with suppress(*_TROUBLE):
+            with suppress(*TROUBLE):
                 await self._engine.container(id)
         finally:
             del self._inspections[id]
@@ -114,7 +111,7 @@ def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: boo
         for label in (container.labels or {}).items()
         if labels.is_ours(label[0]) or label[0] == SERVICE_ID
     }
-    named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.title)))
+    named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.name)))
     return (
         frozenset(ours),
         named,

@@ -27,7 +27,6 @@ from plait.agent.frontend import Site
 from plait.docker.driver import networks
 from plait.docker.driver.networks import OF_SWARM, GivenPool
 from plait.docker.driver.protocol import NetworkRequest, PoolRequest
-from plait.docker.engine import Container, DockerEngine
 from plait.frontends.engines import options, serving
 from plait.frontends.engines.containers import ContainerEndpoint, Member
 from plait.frontends.engines.labels import SWARM_SERVICE, ContainerSettings
@@ -41,6 +40,8 @@ from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port, Subnet
 from plait.model.services import Readiness, Service
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
 from plait.net.host_links import HostLinks
 from plait.retry import Retry
 from plait.store import keys

@@ -10,18 +10,15 @@ Rule 3: before version 25, Docker lets Compose 5 create a bridge of the same nam
 
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
-from plait.docker.adoption.engine import NetworkEngine
 from plait.docker.adoption.records import Adoption, Swap
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.driver.networks import DockerNetworks
-from plait.docker.engine import ListedNetwork
 from plait.frontends.engines import options
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, NotFound
@@ -29,6 +26,8 @@ from plait.intent.cluster.applications import container_ports
 from plait.model.applications import running_ports
 from plait.model.docker import BRIDGE, COMPOSE_PROJECT, DRIVER, AddressPool, DockerNetwork, NetworkDefinition
 from plait.model.entities import Subnet
+from plait.net.docker.engine import DockerEngine
+from plait.net.docker.networks import ListedNetwork
 from plait.net.unix_http import HttpError
 from plait.store import keys
 from plait.store.reads import read_below
@@ -44,7 +43,7 @@ class Successors:
     ) -> None:
         self._site, self._networks, self._guard, self._queue = site, networks, guard, queue
         self._adoptions, self._adopt = networks.adoptions, adopt
-        self._engine = NetworkEngine(Path(site.config.docker_engine))
+        self._engine = DockerEngine.at(site.config.docker_engine)
         self._composed: dict[str, ListedNetwork] = {}
         """The networks that Compose owns on Plait, by id. Docker lists none that it is about to remove."""
         networks.on_listed, guard.on_records = self._listed, self._complete_later
@@ -81,7 +80,7 @@ class Successors:
 
     async def _remove_twin(self, id: str) -> bool:
         with suppress(HttpError):  # It has containers, and the adoption reports it.
-            await self._engine.remove(id)
+            await self._engine.remove_network(id)
         return True
 
     def _complete_later(self) -> None:
@@ -92,7 +91,7 @@ class Successors:
         """Apply rule 2. Compose checks a network's key, which only a name of its own choice shows."""
         if (application := self._guard.split_by_file().get(project)) is None:
             return True
-        present, store = await self._engine.networks(), self._site.store
+        present, store = await self._engine.networks_by_name(), self._site.store
         running = running_ports(application, await container_ports(store, application.project))
         missing = {port.network for ports in running.values() for port in ports}
         missing -= {docker.network for docker in await self._networks.all()}

@@ -54,5 +54,5 @@ async def docker_dns(facts: Facts) -> Results:
         elif daemon.started_at < record_file(file).stat().st_mtime:
             found = Finding(faults.DOCKER_NOT_RESTARTED())
     # The containers of a moved Compose project name the resolver themselves.
-    if found is not None and await to_thread(docker.needs_resolver):
+    if found is not None and await docker.needs_resolver(config.docker_engine):
         yield found

@@ -1,1 +1,11 @@
-"""The client of the Docker Engine API."""
+"""The one client of the Docker Engine API, for the agent and for commands.
+
+engine      the requests
+containers  a container, as it is inspected and as it is listed
+networks    a network
+objects     the other answers: the installation, images, a swarm's services, events
+activation  Docker's socket, which is not used while a connection would start Docker
+selection   the rule for which Docker a command uses
+
+Source: Docker Engine API, 1.41 to 1.51.
+"""

@@ -6,7 +6,6 @@ from itertools import combinations
 
 import pytest
 
-from plait.docker.adoption.engine import PresentNetwork
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection, Server
 from plait.docker.adoption.planner import Planner
 from plait.docker.adoption.records import Member
@@ -15,6 +14,7 @@ from plait.frontends.engines.options import HOST_BINDING
 from plait.model.checks import Invalid
 from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
 from plait.model.entities import Network, Subnet
+from plait.net.docker.networks import PresentNetwork
 from plait.net.links import Reached
 
 

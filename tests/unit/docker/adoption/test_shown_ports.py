@@ -1,29 +1,35 @@
 """An adoption names each container that depends on the ports in `docker ps`."""
 
+import msgspec
 import pytest
 
 from plait.docker.adoption import shown_ports
-from plait.docker.adoption.engine import Inspection, PresentNetwork
 from plait.docker.adoption.facts import Cluster, Server
 from plait.docker.adoption.planner import Planner
 from plait.model.checks import Invalid
 from plait.model.docker import NetworkDefinition
+from plait.net.docker.containers import Container
+from plait.net.docker.networks import PresentNetwork
 
 ENABLED = {"traefik.enable": "true"}
 
 
-def container(name, labels=None, *, image="nginx", status="running", network="proxy", **more) -> Inspection:
+def container(name, labels=None, *, image="nginx", status="running", network="proxy", **more) -> Container:
     shown = {
         "Name": f"/{name}",
-        "State": {"Status": status},
+        "Id": name,
+        "State": {"Status": status, "Running": status == "running"},
         "Config": {"Image": image, "Labels": labels, "ExposedPorts": {"81/tcp": {}}},
         "HostConfig": {},
-        "NetworkSettings": {"Networks": {network: {"NetworkID": "2"}}, "Ports": {"81/tcp": None}},
+        "NetworkSettings": {
+            "Networks": {network: {"NetworkID": "2", "EndpointID": "", "MacAddress": ""}},
+            "Ports": {"81/tcp": None},
+        },
     }
-    return Inspection(shown | more)
+    return msgspec.convert(shown | more, Container)
 
 
-def findings(*containers: Inspection, **settings):
+def findings(*containers: Container, **settings):
     server = Server(host="h1", networks={}, containers=containers)
     return list(shown_ports.findings(server, NetworkDefinition(name="proxy", **settings)))
 

@@ -1,0 +1,334 @@
+"""Docker's containers.
+
+An inspection of a container waits until Docker has finished working on it. So its endpoints are final, and so
+the agent never inspects one while Docker waits for the plugin. The list of containers comes from a copy and
+waits for nothing. Source: Docker Engine API, 1.41; moby, daemon/list.go and daemon/container/view.go.
+"""
+
+import re
+import signal
+from collections.abc import Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+import msgspec
+
+from plait.model.docker import INTERFACE_NAME
+from plait.net.docker.objects import EngineObject
+
+_GUEST = "container:"
+_ANONYMOUS = re.compile(r"[0-9a-f]{64}")
+_NEVER = "0001-01-01T00:00:00Z"
+
+
+class ComposeOrigin(NamedTuple):
+    """The service for which `docker compose up` has created a container, from `files` in `folder`."""
+
+    project: str = ""
+    service: str = ""
+    files: tuple[str, ...] = ()
+    folder: str = ""
+
+    @classmethod
+    def of(cls, labels: Mapping[str, str] | None) -> "ComposeOrigin":
+        """All fields are empty for other containers, also for those of `docker compose run`."""
+
+        def label(suffix: str) -> str:
+            return (labels or {}).get(f"com.docker.compose.{suffix}", "")
+
+        if label("oneoff") != "False":
+            return cls()
+        files = tuple(filter(None, label("project.config_files").split(",")))
+        return cls(label("project"), label("service"), files, label("project.working_dir"))
+
+
+class Binding(NamedTuple):
+    """A published `port` like `80/tcp`. `host_port`: a number, a range like `8000-8010`, or "" for any."""
+
+    port: str
+    host_ip: str
+    host_port: str
+
+
+class _IpamConfig(EngineObject, frozen=True, kw_only=True, omit_defaults=True):
+    address: str = msgspec.field(name="IPv4Address", default="")
+    address_v6: str = msgspec.field(name="IPv6Address", default="")
+    link_local: list[str] | None = msgspec.field(name="LinkLocalIPs", default=None)
+
+
+class EndpointSettings(EngineObject, frozen=True, kw_only=True):
+    """A container in a network. `endpoint_id` "": not at the moment.
+
+    `dns_names` (API 1.44) has the host name and the short id, which earlier versions list in `aliases`.
+    """
+
+    network_id: str = msgspec.field(name="NetworkID")
+    endpoint_id: str = msgspec.field(name="EndpointID")
+    mac_address: str
+    aliases: list[str] | None = None
+    dns_names: list[str] | None = msgspec.field(name="DNSNames", default=None)
+    links: list[str] | None = None
+    address: str = msgspec.field(name="IPAddress", default="")
+    address_v6: str = msgspec.field(name="GlobalIPv6Address", default="")
+    gateway: str = ""
+    gateway_v6: str = msgspec.field(name="IPv6Gateway", default="")
+    gw_priority: int = 0
+    ipam: _IpamConfig | None = msgspec.field(name="IPAMConfig", default=None)
+    driver_opts: dict[str, str] | None = None
+
+    @property
+    def interface_name(self) -> str:
+        """The name that the container wants for its interface; "" for any."""
+        return (self.driver_opts or {}).get(INTERFACE_NAME, "")
+
+
+class Health(EngineObject, frozen=True, kw_only=True):
+    status: str = ""
+
+
+class ContainerState(EngineObject, frozen=True, kw_only=True):
+    """`error`: why it could not be started. `health` None: it has no health check."""
+
+    running: bool
+    paused: bool = False
+    status: str = ""
+    error: str = ""
+    health: Health | None = None
+    restarting: bool = False
+    started_at: str = _NEVER
+    pid: int = 0
+    exit_code: int = 0
+
+    def has_started_after(self, time_s: float) -> bool:
+        """`time_s`: seconds since 1970."""
+        return msgspec.convert(self.started_at, datetime).timestamp() > time_s
+
+    @property
+    def is_healthy(self) -> bool:
+        fails = self.health is not None and self.health.status not in ("healthy", "none")
+        return self.running and not self.paused and not fails
+
+
+class ContainerConfig(EngineObject, frozen=True, kw_only=True):
+    """`exposed_ports` like `80/tcp`."""
+
+    image: str = ""
+    env: list[str] | None = None
+    mac_address: str = ""
+    hostname: str = ""
+    stop_signal: str = ""
+    labels: dict[str, str] | None = None
+    exposed_ports: dict[str, object] | None = None
+
+
+class NetworkSettings(EngineObject, frozen=True, kw_only=True):
+    networks: dict[str, EndpointSettings] | None
+    sandbox_key: str = ""
+    ports: dict[str, object] | None = None
+
+
+class Mount(EngineObject, frozen=True, kw_only=True):
+    """`name`: that of a volume."""
+
+    name: str = ""
+    source: str = ""
+
+
+class _RestartPolicy(EngineObject, frozen=True, kw_only=True):
+    name: str = ""
+
+
+class _HostPort(EngineObject, frozen=True, kw_only=True):
+    host_ip: str = ""
+    host_port: str = ""
+
+
+class _HostConfig(EngineObject, frozen=True, kw_only=True):
+    network_mode: str = ""
+    restart_policy: _RestartPolicy = _RestartPolicy()
+    port_bindings: dict[str, list[_HostPort] | None] | None = None
+    dns: list[str] | None = None
+    dns_options: list[str] | None = None
+    dns_search: list[str] | None = None
+    publish_all_ports: bool = False
+    privileged: bool = False
+    cap_add: list[str] | None = None
+
+
+class Container(EngineObject, frozen=True, kw_only=True):
+    """A container as `docker inspect` shows it. `image`: an id. `path`, `args`: its command."""
+
+    id: str
+    slashed_name: str = msgspec.field(name="Name")
+    state: ContainerState
+    config: ContainerConfig
+    network_settings: NetworkSettings
+    host_config: _HostConfig = _HostConfig()
+    image: str = ""
+    path: str = ""
+    args: list[str] | None = None
+    mounts: list[Mount] | None = None
+
+    @property
+    def name(self) -> str:
+        """Its name as users write it."""
+        return self.slashed_name.lstrip("/")
+
+    @property
+    def origin(self) -> ComposeOrigin:
+        return ComposeOrigin.of(self.config.labels)
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return dict(setting.partition("=")[::2] for setting in self.config.env or ())
+
+    @property
+    def has_process(self) -> bool:
+        """Docker also calls a container running while it waits for its restart."""
+        return self.state.status in ("running", "paused")
+
+    @property
+    def has_run(self) -> bool:
+        return self.state.started_at != _NEVER
+
+    @property
+    def has_failed_start(self) -> bool:
+        return not self.state.running and bool(self.state.error)
+
+    @property
+    def has_anonymous_volumes(self) -> bool:
+        """Only the container ties these to its service, so their data is lost with it."""
+        return any(_ANONYMOUS.fullmatch(mount.name) for mount in self.mounts or ())
+
+    @property
+    def networks(self) -> dict[str, EndpointSettings]:
+        """Those that it is in or will be, by name."""
+        return self.network_settings.networks or {}
+
+    def has_endpoint(self, network: str) -> bool:
+        return self.has_process and network in self.networks and bool(self.networks[network].endpoint_id)
+
+    def has_fixed_mac(self, network: str) -> bool:
+        """Docker shows that only for a container's first network."""
+        is_first = self.host_config.network_mode in (network, self.networks[network].network_id)
+        return is_first and bool(self.config.mac_address)
+
+    @property
+    def stop_signals(self) -> frozenset[int]:
+        """The signals that begin its stop. Others, such as a reload's SIGHUP, leave it running."""
+        return frozenset((signal.SIGTERM, signal.SIGKILL, _signal_number(self.config.stop_signal)))
+
+    @property
+    def owner(self) -> str | None:
+        """The container in whose network namespace it runs as a guest (`--network container:NAME`)."""
+        mode = self.host_config.network_mode
+        return mode.removeprefix(_GUEST) if mode.startswith(_GUEST) else None
+
+    @property
+    def lost_network(self) -> str | None:
+        """The network (name or id) that it was created in, if it has no network any more.
+
+        Docker 29 removes a network from a container's settings when the plugin refuses it after
+        `CreateEndpoint`. Source: moby 29.0, daemon/container_operations.go.
+        """
+        if self.networks or self.owner is not None:
+            return None
+        return self.host_config.network_mode or None
+
+    @property
+    def restarts(self) -> bool:
+        """Whether Docker is to start it by itself."""
+        return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
+
+    @property
+    def has_net_admin(self) -> bool:
+        added = {name.upper().removeprefix("CAP_") for name in self.host_config.cap_add or ()}
+        return self.host_config.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))
+
+    @property
+    def publishes(self) -> bool:
+        """Whether it was started with `--publish`."""
+        return bool(self.host_config.port_bindings)
+
+    @property
+    def bindings(self) -> list[Binding]:
+        """The ports of `--publish`."""
+        given = self.host_config.port_bindings or {}
+        return [Binding(port, at.host_ip, at.host_port) for port in given for at in given[port] or ()]
+
+    @property
+    def exposed_tcp_ports(self) -> tuple[int, ...]:
+        numbers = (port.removesuffix("/tcp") for port in self.config.exposed_ports or ())
+        return tuple(sorted(int(number) for number in numbers if number.isdecimal()))
+
+    @property
+    def joined(self) -> list[EndpointSettings]:
+        """The networks that it is in now, in the order in which Docker prefers their default routes.
+
+        Source: moby, libnetwork/sandbox.go, `Endpoint.Less`.
+        """
+        if not self.state.running:
+            return []
+        endpoints = [joined for _, joined in sorted(self.networks.items()) if joined.endpoint_id]
+        return sorted(
+            endpoints,
+            key=lambda endpoint: (-endpoint.gw_priority, not (endpoint.gateway and endpoint.gateway_v6)),
+        )
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return self.config.labels or {}
+
+
+def _signal_number(name: str) -> int:
+    """Return the number of a signal like `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`; SIGTERM if it has none."""
+    if name.isdecimal():
+        return int(name)
+    base, sign, offset = name.upper().removeprefix("SIG").replace("-", "+-").partition("+")
+    try:
+        return signal.Signals[f"SIG{base}"] + (int(offset) if sign else 0)
+    except (KeyError, ValueError):
+        return signal.SIGTERM
+
+
+class _ListedNetworking(EngineObject, frozen=True, kw_only=True):
+    networks: dict[str, EndpointSettings] | None = None
+
+
+class ListedContainer(EngineObject, frozen=True, kw_only=True):
+    """A container as `docker ps --all` shows it, also one that Docker is starting."""
+
+    id: str
+    state: str
+    host_config: _HostConfig = _HostConfig()
+    names: list[str] | None = None
+    labels: dict[str, str] | None = None
+    network_settings: _ListedNetworking | None = None
+
+    @property
+    def networks(self) -> dict[str, EndpointSettings]:
+        """Those that it is in or will be, by name."""
+        return (self.network_settings and self.network_settings.networks) or {}
+
+    @property
+    def name(self) -> str:
+        """Its name as users write it. The other names are those of links to it, like `/client/alias`."""
+        return next((name[1:] for name in self.names or () if name.count("/") == 1), "")
+
+    @property
+    def endpoints(self) -> frozenset[str]:
+        """The ids of its endpoints, which are new at every start."""
+        return frozenset(joined.endpoint_id for joined in self.networks.values() if self.state == "running")
+
+    def may_join(self, network: str, names: Mapping[str, str]) -> bool:
+        """Whether Docker may be bringing it to a network: by its start, or by `docker network connect`.
+
+        A container that has never run knows its networks by their names alone. `names`: the ids of networks
+        by these; they count only if they are recent enough to have this network.
+        """
+        ids = {joined.network_id for joined in self.networks.values()}
+        if self.state in ("running", "paused"):
+            return network not in ids
+        known = names if network in names.values() else {}
+        ids |= {known.get(name, network) for name, joined in self.networks.items() if not joined.network_id}
+        return network in ids or network in map(known.get, self.networks)

@@ -1,0 +1,88 @@
+"""Docker's answers about itself, its images, its swarm and its events."""
+
+import msgspec
+
+
+class EngineObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """Fields as Docker writes them; others are passed over.
+
+    Fields that list live endpoints have no default, because a missing one would make them all leftovers.
+    """
+
+
+class _AddressRange(EngineObject, frozen=True, kw_only=True):
+    base: str
+
+
+class _SwarmNode(EngineObject, frozen=True, kw_only=True):
+    local_node_state: str = "inactive"
+
+
+class Installation(EngineObject, frozen=True, kw_only=True):
+    """Docker as `docker info` shows it. `containers_running` None: the answer does not say."""
+
+    server_version: str = ""
+    docker_root_dir: str = ""
+    containers_running: int | None = None
+    containers_paused: int = 0
+    live_restore_enabled: bool = False
+    default_address_pools: list[_AddressRange] | None = None
+    swarm: _SwarmNode = _SwarmNode()
+
+    @property
+    def major_version(self) -> int:
+        """0 for a build without a number."""
+        major = self.server_version.partition(".")[0]
+        return int(major) if major.isdecimal() else 0
+
+
+class _ImageConfig(EngineObject, frozen=True, kw_only=True):
+    exposed_ports: dict[str, object] | None = None
+
+
+class Image(EngineObject, frozen=True, kw_only=True):
+    id: str
+    config: _ImageConfig | None = None
+
+    @property
+    def exposed_ports(self) -> list[str]:
+        """Its ports, like `80/tcp`."""
+        return list(self.config.exposed_ports or ()) if self.config else []
+
+
+class _ServiceSpec(EngineObject, frozen=True, kw_only=True):
+    labels: dict[str, str] | None = None
+
+
+class ListedService(msgspec.Struct, frozen=True, kw_only=True):
+    """A swarm's service as its managers show it."""
+
+    id: str = msgspec.field(name="ID")
+    spec: _ServiceSpec = msgspec.field(name="Spec")
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return self.spec.labels or {}
+
+
+class Swarm(msgspec.Struct, frozen=True, kw_only=True):
+    id: str = msgspec.field(name="ID")
+
+
+class EventActor(msgspec.Struct, frozen=True, kw_only=True):
+    id: str = msgspec.field(name="ID", default="")
+    attributes: dict[str, str] = msgspec.field(name="Attributes", default_factory=dict)
+
+
+class DockerEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that happened to a container, a network or, at managers, to a swarm's service."""
+
+    kind: str = msgspec.field(name="Type", default="")
+    action: str = msgspec.field(name="Action", default="")
+    actor: EventActor = msgspec.field(name="Actor", default_factory=EventActor)
+
+    @property
+    def signal(self) -> int | None:
+        """The signal that Docker has sent to the container. Source: moby, daemon/kill.go."""
+        number = self.actor.attributes.get("signal", "")
+        return int(number) if self.action == "kill" and number.isdecimal() else None
