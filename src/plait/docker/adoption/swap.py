@@ -70,6 +70,8 @@ class NetworkSwap:
         self._members = {member.id: member for member in swap.members}
         self._keeps_addresses = swap.keeps_addresses
         self._save = save
+        self._is_saved = False
+        """An earlier attempt may have noted members that a full disk has refused."""
 
     async def remove(self, present: PresentNetwork) -> None:
         """Disconnect the running containers, and remove the network."""
@@ -128,9 +130,11 @@ class NetworkSwap:
     async def _note_members(self) -> list[Container]:
         containers = await inspect_members(self._engine, self._name)
         present = (member_of(container, self._name) for container in containers)
-        if new := {member.id: member for member in present if member.id not in self._members}:
+        new = {member.id: member for member in present if member.id not in self._members}
+        if new or (containers and not self._is_saved):
             self._members |= new
             await self._save(tuple(self._members.values()))
+            self._is_saved = True
         await _all(map(self._hold, containers))
         return containers
 
