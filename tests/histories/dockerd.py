@@ -19,6 +19,7 @@ import json
 from collections import Counter
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 
 from plait.docker.driver.protocol import GENERIC, MAC, PUBLISHED
@@ -66,7 +67,10 @@ class Links(HostLinks):
 
 @dataclass
 class Container:
-    """`networks`: those in its settings. `network_mode`: the one that it was created in."""
+    """`networks`: those in its settings. `network_mode`: the one that it was created in.
+
+    `settings`: the options of `docker network connect`, by network.
+    """
 
     id: str
     name: str
@@ -79,6 +83,11 @@ class Container:
     sandbox: str = ""
     endpoints: dict = field(default_factory=dict)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    settings: dict = field(default_factory=dict)
+    started_at: str = "0001-01-01T00:00:00Z"
+
+    def fixed_address(self, network):
+        return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
 
 
 class Dockerd:
@@ -174,7 +183,7 @@ class Dockerd:
                 return
             self.on_running(container)
             await asyncio.sleep(0.2)
-            container.state = "running"
+            container.state, container.started_at = "running", datetime.now(UTC).isoformat()
             self.emit("container", "start", container.id)
 
     async def stop(self, container, *, remove=False):
@@ -240,9 +249,8 @@ class Dockerd:
 
     async def _connect(self, container, network):
         mac = (b"\2" + self.chance.randbytes(5)).hex(":")
-        address = (await self.call("RequestAddress", PoolID=self.pools[network], Options={MAC: mac}))[
-            "Address"
-        ]
+        wanted = {"PoolID": self.pools[network], "Address": container.fixed_address(network)}
+        address = (await self.call("RequestAddress", **wanted, Options={MAC: mac}))["Address"]
         about = {"NetworkID": self.networks[network], "EndpointID": self.new_id()}
         endpoint = {**about, "MacAddress": mac, "IPAddress": address.partition("/")[0]}
         about["Options"], before, is_created = _options(container), _gateway(container.endpoints), False
@@ -341,9 +349,13 @@ class Dockerd:
                 self.asked["inspection"] += 1
                 async with container.lock:
                     state = {"Status": container.state, "Error": container.error}
+                    state |= {
+                        "StartedAt": container.started_at,
+                        "Restarting": container.state == "restarting",
+                    }
                     return self._shown(container) | {
                         "Name": f"/{container.name}",
-                        "State": {"Running": container.state == "running", **state},
+                        "State": {"Running": container.state in ("running", "restarting"), **state},
                         "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}},
                         "HostConfig": {
                             "RestartPolicy": {"Name": "always"},
@@ -359,6 +371,7 @@ class Dockerd:
     def _shown(self, container):
         idle = {name: {"NetworkID": "", "EndpointID": "", "MacAddress": ""} for name in container.networks}
         networks = container.endpoints if container.state == "running" else idle
+        networks = {name: shown | container.settings.get(name, {}) for name, shown in networks.items()}
         return {
             "Id": container.id,
             "NetworkSettings": {"Networks": networks, "SandboxKey": container.sandbox},

@@ -1,0 +1,173 @@
+"""Labels leave their host only for a Traefik that has asked, and lead only to their own host's containers."""
+
+import dataclasses
+import select
+import socket
+from pathlib import Path
+
+import pytest
+from tests.support.ports import free_port
+from tests.unit.docker.server import Server, on_server
+
+from plait.docker.traefik import provider
+from plait.model.codec import encode
+from plait.model.entities import Endpoint, Network
+from plait.model.grants import Confinement
+from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport
+from plait.model.view.records import Change
+from plait.store import keys
+from plait.store.api import Put
+from plait.store.reads import read_below
+
+LABELS = {"traefik.enable": "true", "traefik.http.middlewares.auth.basicauth.users": "ann:secret"}
+OF_BLOG = TraefikLabels.of("blog", LABELS, [80])
+BLOG_URL = "http://10.1.0.29:80"
+
+
+@pytest.fixture(autouse=True)
+def listeners(monkeypatch) -> dict[str, socket.socket]:
+    """The provider's sockets by the names of their namespaces. They are opened in the test's namespace."""
+    opened = {}
+
+    def inside(namespace, open_socket):
+        opened[namespace.name] = open_socket()
+        return opened[namespace.name]
+
+    async def without_thread(work):
+        return work()
+
+    monkeypatch.setattr(provider, "inside", inside)
+    monkeypatch.setattr(provider, "to_its_end", without_thread)
+    monkeypatch.setattr(provider.dockerd, "running", lambda shared: None)
+    return opened
+
+
+async def provide(server: Server) -> Network:
+    """Start the provider, and return the network front."""
+    site = dataclasses.replace(server.site, ask_docker=None)
+    server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
+    return await server.add_network("front", "10.1.0.0/27")
+
+
+async def report(server: Server, host: str, **fields) -> None:
+    await server.intent.store.commit([], [Put(keys.traefik(host), encode(TraefikReport(**fields)))])
+    await server.settle()
+
+
+async def shared(server: Server) -> list[tuple[str, ...]]:
+    """Return the networks of each offer in this host's report."""
+    reports = await read_below(server.intent.store, TraefikReport, keys.traefik("h1"))
+    return [offer.networks for own in reports for offer in own.offers]
+
+
+async def start_traefik(server: Server) -> int:
+    await server.run("traefik", "front", labels={"plait.traefik": str(port := free_port())})
+    return port
+
+
+def announce_blog(server: Server, network: Network, *names: str) -> None:
+    blog = Endpoint(
+        network=network.id, port="blog", mac="02:00:00:00:00:29", host="h2", ips=("10.1.0.29",), names=names
+    )
+    server.agent.engine.change([Change(Endpoint, "blog", blog)])
+
+
+async def fetch(server: Server, port: int, method: str = "GET") -> str:
+    with socket.create_connection(("127.0.0.1", port)) as client:
+        client.sendall(f"{method} / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+        answer = b""
+        # Virtual time would jump to the server's timeout if this task waited for the socket.
+        while True:
+            await server.settle(0.01)
+            if select.select([client], [], [], 0.001)[0]:
+                if not (portion := client.recv(1 << 16)):
+                    return answer.decode()
+                answer += portion
+
+
+@on_server
+async def test_labels_leave_their_host_only_for_a_network_in_which_a_traefik_asks(server):
+    front, back = await provide(server), await server.add_network("back", "10.2.0.0/27")
+    await report(server, "h2", networks=(front.id,))
+    await server.run("web", "back", labels=LABELS)
+    assert await shared(server) == []
+    await report(server, "h2", networks=(front.id, back.id))
+    assert await shared(server) == [(back.id,)]
+    await report(server, "h2")
+    assert await shared(server) == []
+
+
+@pytest.mark.parametrize("chosen", ["back", "plain"])
+@on_server
+async def test_labels_stay_on_their_host_if_they_choose_another_network(server, chosen):
+    await report(server, "h2", networks=((await provide(server)).id,))
+    await server.add_network("back", "10.2.0.0/27")
+    await server.docker.add_network("plain", "172.20.0.0/27")
+    web = await server.run("web", "front", chosen, labels=LABELS | {"traefik.docker.network": chosen})
+    assert (web.state, await shared(server)) == ("running", [])
+
+
+@on_server
+async def test_labels_that_exceed_a_report_are_left_out_and_reported(server, monkeypatch):
+    monkeypatch.setattr(provider, "_REPORT_BYTES", 10)
+    await report(server, "h2", networks=((await provide(server)).id,))
+    await server.run("web", "front", labels=LABELS)
+    assert await shared(server) == []
+    assert "more than 10 bytes" in server.status()
+
+
+@on_server
+async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefik(server, listeners):
+    await provide(server)
+    await server.run("web", "front", labels=LABELS)
+    port = await start_traefik(server)
+    _, traefik = server.docker.containers.values()
+    ((namespace, listener),) = listeners.items()
+    assert (namespace, listener.getsockname()) == (Path(traefik.sandbox).name, ("127.0.0.1", port))
+    assert server.status() == "ok"
+    assert (await fetch(server, port, "DELETE")).startswith("HTTP/1.1 405")
+    await server.docker.stop(traefik)
+    await server.settle()
+    assert listener.fileno() == -1
+
+
+@on_server
+async def test_a_controller_opens_no_socket_for_a_host_without_an_agent(server, listeners):
+    server.add(provider.TraefikProvider(server.site, server.agent.plugin._reconciler))
+    await server.add_network("front", "10.1.0.0/27")
+    await start_traefik(server)
+    assert not listeners
+    assert "has no agent" in server.status()
+
+
+@pytest.mark.parametrize(("author", "is_routed"), [("h2", True), ("h3", False)])
+@on_server
+async def test_a_hosts_labels_lead_only_to_its_own_endpoints_and_need_no_store(server, author, is_routed):
+    front, port = await provide(server), await start_traefik(server)
+    await report(server, author, offers=(TraefikOffer(OF_BLOG.alias, (front.id,), OF_BLOG),))
+    server.agent.link.lose()
+    announce_blog(server, front, OF_BLOG.alias)
+    assert (BLOG_URL in await fetch(server, port)) == is_routed
+
+
+@pytest.mark.parametrize(("alias", "is_routed"), [(OF_BLOG.alias, True), ("blog", False)])
+@on_server
+async def test_a_confined_hosts_labels_count_only_under_their_digest(server, alias, is_routed):
+    front, port = await provide(server), await start_traefik(server)
+    await report(server, "h2", offers=(TraefikOffer(alias, (front.id,), OF_BLOG),))
+    announce_blog(server, front, alias)
+    assert BLOG_URL in await fetch(server, port)
+    server.agent.engine.change([Change(Confinement, "h2", Confinement(host="h2"))])
+    assert (BLOG_URL in await fetch(server, port)) == is_routed
+
+
+@on_server
+async def test_served_labels_outlast_their_report_but_not_their_containers_alias(server):
+    front, port = await provide(server), await start_traefik(server)
+    await report(server, "h2", offers=(TraefikOffer(OF_BLOG.alias, (front.id,), OF_BLOG),))
+    announce_blog(server, front, OF_BLOG.alias)
+    await fetch(server, port)
+    await report(server, "h2")
+    assert BLOG_URL in await fetch(server, port)
+    announce_blog(server, front)
+    assert "secret" not in await fetch(server, port)
