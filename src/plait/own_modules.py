@@ -2,17 +2,34 @@
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NoReturn
 
 _ROOT = Path(__file__).resolve().parents[1]
+_INSTALLATION_VARIABLE = "PLAIT_INSTALLATION"
 
 
 def environment() -> dict[str, str]:
-    """Return this process's environment, in which `python -m plait...` finds the same Plait."""
-    known = os.environ.get("PYTHONPATH")
-    return {**os.environ, "PYTHONPATH": str(_ROOT) if not known else f"{_ROOT}{os.pathsep}{known}"}
+    """Return this process's environment, in which `python -m plait...` finds the same Plait.
+
+    It also notes which files are installed now, because a process keeps none of its modules open.
+    """
+    variables = {**os.environ, _INSTALLATION_VARIABLE: str(_installation())}
+    if not finds_this_folder(variables):
+        known = variables.get("PYTHONPATH")
+        variables["PYTHONPATH"] = f"{_ROOT}{os.pathsep}{known}" if known else str(_ROOT)
+    return variables
+
+
+def finds_this_folder(variables: Mapping[str, str]) -> bool:
+    """Return whether a process with this `environment` imports Plait from the same folder as this one."""
+    return variables.get("PYTHONPATH", "").partition(os.pathsep)[0] == str(_ROOT)
+
+
+def has_current_code(variables: Mapping[str, str]) -> bool:
+    """Return whether a process with this `environment` has started since Plait's files were last replaced."""
+    return variables.get(_INSTALLATION_VARIABLE) == str(_installation())
 
 
 def run_again() -> NoReturn:

@@ -1,4 +1,4 @@
-"""Real processes whose program or library is replaced while they run."""
+"""Real processes whose program, library or Plait is replaced while they run."""
 
 import mmap
 import os
@@ -13,10 +13,12 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from tests.earlier import unpack
 from tests.support.libraries import PreloadedLibrary
 from tests.support.ports import free_port
 from tests.unit.features.encryption.test_mesh_relay import ONE, TWO, handshake
 
+from plait import own_modules
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import PID_FILE, HeldPorts
 from plait.features.encryption.contacts import Relays
@@ -61,7 +63,7 @@ def start_agent(folder: Path, port: HostPort) -> None:
 
 def test_a_process_without_the_handler_ends_only_if_its_program_was_replaced(tmp_path: Path) -> None:
     program = Path(shutil.copy("/bin/cat", tmp_path))
-    with subprocess.Popen([program], stdin=subprocess.PIPE) as process:
+    with subprocess.Popen([program], stdin=subprocess.PIPE, env=own_modules.environment()) as process:
         ProcessId.of_child(process.pid).write(tmp_path / "pid")
         reexec.renew(tmp_path / "pid")
         assert process.poll() is None
@@ -120,6 +122,53 @@ def test_the_port_relay_keeps_the_source_port_of_a_udp_client(tmp_path: Path, li
         assert client.recv(100) == b"response"
         client.send(b"second")
         assert server.recvfrom(100) == (b"second", source)
+
+
+def install(folder: Path, name: str) -> Path:
+    """Replace the Plait in a folder. Return a file that gets the pid of each process that imports it."""
+    package, users = folder / "plait", folder / name
+    shutil.rmtree(package, ignore_errors=True)
+    shutil.copytree(Path(own_modules.__file__).parent, package)
+    with (package / "__init__.py").open("a") as source:
+        source.write(f"import os\nprint(os.getpid(), file=open({str(users)!r}, 'a'), flush=True)\n")
+    users.touch()
+    return users
+
+
+@pytest.mark.usefixtures("library")
+@pytest.mark.parametrize("former", ["this version", "d9f6a7ed"])
+def test_the_port_relay_loads_an_upgrade_once_and_keeps_its_client(tmp_path, monkeypatch, former):
+    folder = tmp_path / "src"
+    monkeypatch.setattr(own_modules, "_ROOT", folder)
+    if former == "this version":
+        install(folder, "former")
+    else:
+        unpack(former, tmp_path)
+    with udp_socket() as server, udp_socket() as client:
+        start_agent(tmp_path, port := published(server))
+        client.sendto(b"first", port.listener[1:])
+        _, source = server.recvfrom(100)
+        pid = ProcessId.read(tmp_path / PID_FILE).pid
+        users = install(folder, "upgraded")
+        start_agent(tmp_path, port)
+        imports = users.read_text().split()
+        assert set(imports) == {str(pid)}
+        start_agent(tmp_path, port)
+        assert users.read_text().split() == imports
+        server.sendto(b"response", source)
+        assert client.recv(100) == b"response"
+
+
+@pytest.mark.usefixtures("library")
+def test_the_port_relay_of_an_installation_in_another_folder_is_replaced(tmp_path, monkeypatch):
+    with udp_socket() as server, udp_socket() as client:
+        start_agent(tmp_path, port := published(server))
+        users = install(tmp_path / "other", "users")
+        monkeypatch.setattr(own_modules, "_ROOT", tmp_path / "other")
+        start_agent(tmp_path, port)
+        client.sendto(b"first", port.listener[1:])
+        assert server.recv(100) == b"first"
+        assert users.read_text().split() == [str(ProcessId.read(tmp_path / PID_FILE).pid)]
 
 
 def test_a_mesh_relay_needs_no_new_handshake(tmp_path: Path, library) -> None:

@@ -1,10 +1,10 @@
-"""Processes that outlive the agent load updated libraries by execve(2), which keeps their pid and sockets.
+"""Processes that outlive the agent load updated code by execve(2), which keeps their pid and sockets.
 
     the agent starts --renew--> SIGHUP --reexec--> the same command line --inherited_state--> it continues
 
 Packets and new connections wait in the sockets meanwhile. A process of a release without this handler ends at
 the signal, and is replaced like one that has crashed. So is a process that can't read the state, which the
-previous release may have written.
+previous release may have written, and one whose Plait is in another folder than the agent's.
 """
 
 import json
@@ -18,6 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from time import monotonic
 from typing import Any, NoReturn
+
+from plait import own_modules
 
 SIGNAL = signal.SIGHUP
 _STATE_VARIABLE = "PLAIT_STATE_DESCRIPTOR"
@@ -34,21 +36,38 @@ def is_outdated(pid: int) -> bool:
     return is_deleted or _DELETED_LIBRARY.search(Path(f"/proc/{pid}/maps").read_bytes()) is not None
 
 
+def environment_of(pid: int) -> dict[str, str]:
+    """Return the variables with which a process has started its program. Raises OSError."""
+    entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    variables = dict(entry.split("=", 1) for entry in entries if "=" in entry)
+    if not variables:
+        raise ProcessLookupError(f"process {pid} is ending, or is in execve")
+    return variables
+
+
+def _is_current(pid: int) -> bool:
+    return own_modules.has_current_code(environment_of(pid)) and not is_outdated(pid)
+
+
 def renew(pid_file: Path) -> None:
-    """Have the recorded process run its program again if it is outdated; block until it obeys or ends."""
+    """Have the recorded process run its program again if Plait, Python or a library was replaced.
+
+    Blocks until the process obeys or ends.
+    """
     from plait.net.process_id import ProcessId  # Only the agent needs it, and it costs a process 2 MB.
 
     process = ProcessId.read(pid_file)
     try:
-        if process is None or not process.alive or not is_outdated(process.pid):
+        if process is None or not process.alive or _is_current(process.pid):
             return
+        would_find_this_code = own_modules.finds_this_folder(environment_of(process.pid))
     except OSError:
         return
-    process.signal(SIGNAL)
+    process.signal(SIGNAL if would_find_this_code else signal.SIGTERM)
     until = monotonic() + _OBEYS_WITHIN_S
     while not process.wait_gone(0.01) and monotonic() < until:
         with suppress(OSError):
-            if not is_outdated(process.pid):
+            if _is_current(process.pid):
                 return
 
 
@@ -60,7 +79,8 @@ def reexec(state: object, descriptors: Iterable[int]) -> NoReturn:
             file.seek(0)
             for descriptor in (file.fileno(), *descriptors):
                 os.set_inheritable(descriptor, True)
-            os.execve(sys.executable, sys.orig_argv, {**os.environ, _STATE_VARIABLE: str(file.fileno())})
+            variables = own_modules.environment() | {_STATE_VARIABLE: str(file.fileno())}
+            os.execve(sys.executable, sys.orig_argv, variables)
     except OSError as error:
         sys.exit(f"{sys.executable} can't be run again ({error.strerror}): the agent starts a new process")
 
@@ -70,7 +90,11 @@ def inherited_state() -> Any:
     if (descriptor := os.environ.pop(_STATE_VARIABLE, None)) is None:
         return None
     with open(int(descriptor)) as file:
-        return json.load(file)
+        state = json.load(file)
+    if not own_modules.has_current_code(os.environ):
+        # Version 0.2.0 notes no installation, so `renew` would wait in vain. The sockets stay inheritable.
+        reexec(state, ())
+    return state
 
 
 def inherited_socket(descriptor: int) -> socket.socket:

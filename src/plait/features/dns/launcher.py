@@ -65,7 +65,7 @@ class ResolverLauncher:
         return await self._started(self._child)
 
     async def renew(self) -> None:
-        """Have the resolver of a previous agent load the libraries that were updated."""
+        """Have the resolver of a previous agent load the code that was updated."""
         await to_its_end(lambda: reexec.renew(pid_file_of(self._socket)))
 
     def reap(self) -> None:

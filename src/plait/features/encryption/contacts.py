@@ -278,7 +278,7 @@ class Relays:
         self._folder = state_dir
 
     def renew(self) -> None:
-        """Have the relays of a previous agent load the libraries that were updated. Blocks."""
+        """Have the relays of a previous agent load the code that was updated. Blocks."""
         for file in self._folder.glob("relay-*"):
             reexec.renew(file)
 
