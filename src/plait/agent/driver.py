@@ -56,6 +56,7 @@ from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
 from plait.model.view.records import Key
+from plait.net import build
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
 from plait.reach.api import FOREIGN_HOST, Interest
 from plait.reach.opening import Plane
@@ -372,6 +373,7 @@ class Driver:
             transports=self.config.transports,
             datapath=bridge.datapath_type,
             version=__version__,
+            commit=build.commit(),
             fast_path="off",
             abilities=(
                 *_ABILITIES,

@@ -18,6 +18,7 @@ from operator import itemgetter
 
 import click
 
+from plait import __version__
 from plait.cli import interrupts
 from plait.cli.commands import LazyGroup
 from plait.cli.output import printable
@@ -125,6 +126,15 @@ HEADINGS = {
 }
 
 
+def _show_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        from plait.net import build  # It would slow the start of every other command.
+
+        commit = build.commit()
+        click.echo(f"plait {__version__} (commit {commit})" if commit else f"plait {__version__}")
+        ctx.exit()
+
+
 def _show_whole_help(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
     if is_given and not ctx.resilient_parsing and isinstance(ctx.command, LazyGroup):
         click.echo(ctx.command.whole_help(ctx), nl=False)
@@ -145,7 +155,14 @@ def _show_whole_help(ctx: click.Context, _: click.Parameter, is_given: bool) -> 
     ),
 )
 @shared_options
-@click.version_option(package_name="plait", message="plait %(version)s")
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_show_version,
+    help="Show the version and exit.",
+)
 @click.option(
     "--help-all",
     is_flag=True,

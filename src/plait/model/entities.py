@@ -682,6 +682,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     unrouted: tuple[str, ...] = ()
     link_local: tuple[str, ...] = ()
     """Its own link-local addresses, which its endpoints reach by the host uplink."""
+    commit: str = ""
+    """The commit that its agent was built from. Agents before 0.3.0 report none."""
 
     @property
     def needs_schema(self) -> int:

@@ -40,6 +40,7 @@ class HostRow(TypedDict):
     uplinks: list[str]
     outside: list[str]
     version: str | None
+    commit: str | None
     controller: str | None
     lacks: list[str]
     health: dict[str, str]
@@ -67,6 +68,7 @@ def host_row(state: HostState) -> HostRow:
             *(each for each in exits if not is_private(each)),
         ],
         "version": (live.version or None) if live is not None else None,
+        "commit": (live.commit or None) if live is not None else None,
         "controller": state.controller,
         "lacks": list(state.agentless.lacks) if state.agentless is not None else [],
         "health": dict(health.components) if health is not None else {},
@@ -78,9 +80,9 @@ def host_row(state: HostState) -> HostRow:
 LIST = ListOf(
     HostRow,
     Columns(
-        ("name", "state", "underlay", "outside", "version", "labels"),
+        ("name", "state", "underlay", "outside", "version", "commit", "labels"),
         wide=("datapath", "transports", "underlay_mtu", "encryption", "uplinks", "controller"),
-        spare=("version", "outside"),
+        spare=("commit", "version", "outside"),
     ),
     filters={"state": ("state",), "address": ("underlay", "outside"), "label": ("labels",)},
     states=("alive", "dead"),
