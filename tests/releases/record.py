@@ -14,6 +14,7 @@ The release's own code builds a lab and writes everything:
     dump.gz         its dump at the same time
     requests.jsonl  the requests that its API accepted, with their answers
     host/           a host with containers: see `record_host.py`
+    moves.jsonl     the answers of `plait docker move`: see `moves.py`
     cluster/        join tokens and a standby copy: see `record_cluster.py`
     members.json    the files in /etc/plait of a manager and of a member
     plugin.txt      the source of its example of a plugin
@@ -37,10 +38,11 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import patch
 
 from tests.api import tour
 from tests.earlier import unpack
-from tests.releases import inputs, rest
+from tests.releases import inputs, moves, rest
 from tests.releases.answers import READING, answer_of, fields_of, without_chance
 from tests.releases.readings import readings_of
 from tests.releases.record_cluster import record_cluster, record_members
@@ -244,6 +246,9 @@ def record_newer_formats(release: Release, folder: Path) -> None:
             for file, content in files.items():
                 packed = gzip.compress(content, mtime=0) if file.endswith(".gz") else content
                 (folder / name / file).write_bytes(packed)
+    if not (folder / "moves.jsonl").exists():
+        with patch.dict(os.environ, PYTHONPATH=str(release.source)):
+            _write_lines(folder / "moves.jsonl", moves.play(moves.LINES, release.folder / "moves"))
     (folder / "plugin.txt").write_text(_git("show", f"{release.commit}:examples/plugin/plait_blocklist.py"))
     (folder / "readings.json").write_text(json.dumps(readings_of(release.source, folder), indent=1) + "\n")
 

@@ -1,7 +1,10 @@
 """Record a host with containers. A release moves a Compose project to two hosts, and the store then fails.
 
+Before that, h1 adopts the bridge `proxy` under its container, and h2 is confined.
+
 folder.json     the project's folder on h1, before and after `plait docker move`
 store.json.gz   all records of the store before it fails, with those of the running agents
+answers.json    the placement of the project, and the grants of h2, as commands print them
 NAME.gz         the files in the `state_dir` of h1, whose replica has changes that the store lacks
 """
 
@@ -9,6 +12,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 from unittest.mock import patch
 
@@ -22,8 +26,27 @@ from plait.lab.waiting import wait_until
 from plait.store import keys
 
 STATE_FILES = ("replica", "view", "mesh", "outage", "gossip-keys")
+_READING = ("application list", "application show shop", "host confine h2 --dry-run")
 _PATIENCE_S = 180
 _RUN = "docker run --detach --stop-signal=KILL --network shop_back"
+# A lab has no CA, so the release's own types write what `plait cluster init` and `join` would have stored.
+_ADMIT = """
+import asyncio, os
+from plait.model.codec import encode
+from plait.model.membership import Admission, ClusterSettings
+from plait.store import keys
+from plait.store.api import Put
+from plait.store.open import open_store
+
+async def admit():
+    digests = dict.fromkeys(("public_key", "permit", "signed_by"), "ab" * 32)
+    member = Admission(host="h2", address="203.0.113.2", expires_at=2**32, is_limited=True, **digests)
+    settings = ClusterSettings(encryption="wireguard", authorities=())
+    writes = [Put(keys.SETTINGS, encode(settings)), Put(keys.admitted("h2"), encode(member))]
+    await open_store(os.environ["PLAIT_STORE"]).commit([], writes)
+
+asyncio.run(admit())
+"""
 
 
 def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
@@ -31,11 +54,11 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
     (plugin := scratch / "cli-plugins/docker-compose").parent.mkdir(parents=True)
     plugin.symlink_to(COMPOSE)
 
-    def run(host: LabHost, line: str) -> None:
+    def run(host: LabHost, line: str) -> bytes:
         words = (plait_command() if word == "plait" else word for word in line.split())
         env = os.environ | host.env | {"DOCKER_CONFIG": str(scratch)}
         folder = scratch / host.name / "shop"
-        subprocess.run(["ip", "netns", "exec", host.namespace, *words], env=env, cwd=folder, check=True)
+        return subprocess.check_output(["ip", "netns", "exec", host.namespace, *words], env=env, cwd=folder)
 
     with (
         patch.dict(os.environ, PYTHONPATH=str(source)),
@@ -51,14 +74,21 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         run(h2, "plait docker move worker")
         run(h1, "plait docker move web api db")
         run(h1, f"{_RUN} --name visitor lab sleep 999")
-        run(h2, f"{_RUN} --name vpn --label plait.routes=10.8.0.0/24 lab sleep 999")
+        run(h1, f"{_RUN} --name vpn --label plait.routes=10.8.0.0/24 lab sleep 999")
+        run(h1, "docker network create --subnet 10.50.0.0/24 --label owner=ops proxy")
+        run(h1, "docker run --detach --stop-signal=KILL --network proxy --name edge lab sleep 999")
+        run(h1, "plait docker adopt proxy")
 
         def is_stored() -> bool:
             routes = lab.frontend.run(lambda intent: intent.http_routes.list())
             return bool(routes) and not any(host.ask("status")["unstored"] for host in (h1, h2))
 
         wait_until(is_stored, "the store has all containers", timeout_s=_PATIENCE_S)
+        (scratch / "admit.py").write_text(_ADMIT)
+        run(h1, f"{sys.executable} {scratch}/admit.py")
+        run(h1, "plait host confine h2 --network proxy --name probe-* --group servers")
         lab.wait_ready(*lab.hosts, timeout_s=_PATIENCE_S)
+        answers = {line: json.loads(run(h1, f"plait {line} -o json")) for line in _READING}
         stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
         lab.storage.stop()
         run(h1, f"{_RUN} --name late --label plait.service=api:80 --label plait.health=http:/ lab httpd -f")
@@ -68,6 +98,7 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         state = {f"{name}.gz": (h1.directory / "state" / name).read_bytes() for name in STATE_FILES}
     moved = {file.name: file.read_bytes().decode() for file in sorted((scratch / "h1/shop").iterdir())}
     return state | {
+        "answers.json": json.dumps(answers, indent=1).encode() + b"\n",
         "folder.json": json.dumps({"before": PROJECT, "moved": moved}, indent=1).encode() + b"\n",
         "store.json.gz": json.dumps({key: item.value.decode() for key, item in stored.items()}).encode(),
     }

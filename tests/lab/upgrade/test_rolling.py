@@ -23,7 +23,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff,b61fbb31").split(",")
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed").split(",")
 WITH_DOCKER = [commit for commit in RELEASED if commit != "0c95a5a4"]
 """The releases that have the host uplink, sites and devices."""
 WITH_REPLICA = [commit for commit in WITH_DOCKER if commit != "d4fc2bff"]

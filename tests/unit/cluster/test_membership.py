@@ -16,7 +16,12 @@ from plait.cluster.membership import EtcdSettings
 from plait.model.checks import Invalid
 
 RELEASES = Path(__file__).parents[2] / "releases"
-ETCD = {"0c95a5a4": (2379, True), "d4fc2bff": (2379, True), "b61fbb31": (7954, False)}
+ETCD = {
+    "0c95a5a4": (2379, True),
+    "d4fc2bff": (2379, True),
+    "b61fbb31": (7954, False),
+    "d9f6a7ed": (7954, False),
+}
 """The port of each release's etcd, and whether Debian's unit runs it."""
 
 

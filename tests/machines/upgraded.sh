@@ -1,0 +1,5 @@
+# shellcheck shell=bash
+# The manual's two servers, which begin with the last release.
+
+. tests/machines/moved.sh
+released=d9f6a7ed
