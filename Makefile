@@ -1,11 +1,11 @@
 # The commands for developing Plait. `make` alone lists them.
 #
 # A lab creates network namespaces, so the demo, the lab tests and the benchmarks need root. For other users these
-# targets call sudo.
+# targets call sudo. `make test` needs no root.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo lint check test gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
-.PHONY: quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
+.PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
+.PHONY: setup-labs can-run-labs ruff types ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 .PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
@@ -36,60 +36,80 @@ IN_MEMORY := $(shell [ "$$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)" 
 help:
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 18
 
-setup: ## Install all that `make test` needs, 1 GB: system packages and .venv (other targets install less)
+setup: ## Install all that `make ci` needs, 1 GB: system packages and .venv (other targets install less)
+	@scripts/setup
+
+can-run-labs:
+	@scripts/can-run-labs
+
+setup-labs: can-run-labs
 	@scripts/setup
 
 demo: ## Show routers, security groups and `plait why` in a lab of three hosts
 	@scripts/setup lab
 	@$(AS_ROOT) $(BIN)/plait lab demo $(DEMO)
 
-lint: ## ruff, mypy --strict, import layers
-	@scripts/setup dev
+lint: ruff types ## ruff, mypy --strict, import layers
+
+ruff:
+	@scripts/setup test
 	$(BIN)/ruff check $(CODE)
 	$(BIN)/ruff format --check $(CODE)
+
+types:
+	@scripts/setup dev
 	$(BIN)/mypy
 	cd openstack && ../$(BIN)/mypy
 	$(BIN)/lint-imports
 
-check: $(if $(TESTS),setup,lint) ## Lint and the quick tests that need no root (TESTS="tests/unit/wire -x": only these)
+# Lint, and all tests of `make ci` that need no root (TESTS="tests/unit/wire -x": only these, with the slow ones).
+check: $(if $(TESTS),setup,lint)
 	env $(IN_MEMORY) $(PYTEST) $(if $(TESTS),-n 0 --slow $(TESTS),$(PER_CORE) $(ROOTLESS)) $(PYTEST_ARGS)
 
-# Labs count packets, so they run after the tests that keep all processors busy, not beside them.
-test: setup ## As check, and the store contracts and the main lab tests of each feature; CI runs this
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint quick-neutron site
-	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --strict-skips --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
-	$(AS_ROOT) env $(IN_MEMORY) $(DATAPATH) $(PYTEST) --strict-skips --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
+# STRICT=yes is for .ci/run: the tests run as root, and a missing program fails them.
+test: ruff ## ruff and the cheap tests, in a few minutes; as root also one lab with a real Open vSwitch
+	@if [ -z "$(AS_ROOT)" ] && command -v apt-get >/dev/null && scripts/can-run-labs 2>/dev/null; then scripts/setup switch; fi
+	$(if $(STRICT),$(AS_ROOT)) env $(IN_MEMORY) $(DATAPATH) $(PYTEST) -rfER $(if $(STRICT),--strict-skips) $(PER_CORE) $(PYTEST_ARGS)
 
-gate: setup ## As test, then what servers run: the kernel's datapath, Debian's newest Docker, the package and the manual
+ci: setup-labs ## As test, then types, costly tests, contracts and each feature's main labs (PARTS="unit lab/docker": only these)
+	@$(if $(PARTS),$(AS_ROOT) env $(IN_MEMORY) $(DATAPATH) $(call SUITE,ci),.ci/run)
+
+# Labs count packets, so they run after the tests that keep all processors busy, not beside them.
+ci-rest: setup-labs
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync types quick-neutron site
+	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --rest --strict-skips --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
+	$(AS_ROOT) env $(IN_MEMORY) $(DATAPATH) $(PYTEST) --rest --strict-skips --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
+
+gate: setup-labs ## As ci, then what servers run: the kernel's datapath, Debian's newest Docker, the package and the manual
 	@$(AS_ROOT) scripts/kernel --build
-	@$(if $(PARTS),,$(MAKE) --no-print-directory test)
+	@$(if $(PARTS),,.ci/run)
 	@scripts/deb
 	@$(AS_ROOT) $(call SUITE,gate)
 
 quick-neutron:
 	SUITES=quick scripts/openstack
 
-test-all: setup $(if $(K),,lint) ## All tests, with the slow ones and all seeds, for hours (K=mirror: by name)
+test-all: setup-labs $(if $(K),,lint) ## All tests, with the slow ones and all seeds, for hours (K=mirror: by name)
 	@scripts/setup faketime:faketime promtool:prometheus
 	$(AS_ROOT) env $(IN_MEMORY) $(DATAPATH) \
 		$(if $(K)$(PYTEST_ARGS),$(PYTEST) --slow --durations=15 $(LAB_WORKERS) -k "$(K)" $(PYTEST_ARGS),$(call SUITE,test-all))
 	$(if $(K)$(PARTS),,SUITES=unit scripts/openstack)
 
-coverage: ## Measure which lines the tests of check run; fails below the floor in pyproject.toml
+coverage: ## Measure which lines the tests without root run; fails below the floor in pyproject.toml
 	@scripts/setup dev
 	env $(IN_MEMORY) $(PYTEST) --cov $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, moved, containers, shapes, release, virtual, kubeadm or arm64: one kind)
+machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, moved, upgraded, containers, shapes, release, virtual, kubeadm or arm64: one kind)
 	$(AS_ROOT) env KEEP=$(KEEP) RECORD=$(RECORD) $(if $(KIND),KIND=$(KIND) scripts/machines,$(call SUITE,machines))
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
 	@scripts/setup $(LAB_TESTS) bgp docker
 	@$(AS_ROOT) $(BIN)/python -m tests.soak $(SOAK)
 
-bench: setup ## Measure, for over an hour (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
+bench: setup-labs ## Measure, for over an hour (BENCH="port-up --runs 3": one); the figures are in bench/figures.md
 	@scripts/setup wrk:wrk
 	@$(AS_ROOT) bench/run $(BENCH)
 
@@ -223,8 +243,7 @@ removals:
 	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(PYTEST) --slow -n 0 tests/lab/fast_path/test_removals.py
 
 # Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30, KERNEL=yes).
-uplink:
-	@scripts/setup
+uplink: setup-labs
 	@[ -d .venv/testcontainers ] || .venv/bin/python -m pip install -q --target .venv/testcontainers testcontainers
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) TESTCONTAINERS_PATH=$(CURDIR)/.venv/testcontainers \
 		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \

@@ -8,10 +8,12 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from pathlib import Path
 
 import hypothesis
 import pytest
+from tests.support.privileges import skip_unless_privileged
 from tests.support.tiers import sized
 
 from plait.lab.switch import SCHEMA
@@ -44,10 +46,22 @@ def _only_computes(item: pytest.Item) -> bool:
     return item.path.parent in COMPUTING
 
 
+@cache
+def _may_raise_priority() -> bool:
+    """Root in a container may only lower its priority, like any user."""
+    priority = os.getpriority(os.PRIO_PROCESS, 0)
+    try:
+        os.setpriority(os.PRIO_PROCESS, 0, -1)
+    except PermissionError:
+        return False
+    os.setpriority(os.PRIO_PROCESS, 0, priority)
+    return True
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Give tests that only compute the lowest priority, because labs beside them count packets."""
-    if os.geteuid() == 0 and "PYTEST_XDIST_WORKER" in os.environ:
+    if "PYTEST_XDIST_WORKER" in os.environ and _may_raise_priority():
         os.setpriority(os.PRIO_PROCESS, 0, LEAST if _only_computes(item) or UNIT in item.path.parents else 0)
     return (yield)
 
@@ -155,8 +169,7 @@ def running() -> Iterator[OpenVSwitch]:
     for program in ("ovs-vswitchd", "ovsdb-server", "unshare"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed: apt-get install openvswitch-switch util-linux")
-    if os.geteuid() != 0:
-        pytest.skip("needs root for a network namespace")
+    skip_unless_privileged()
     # Not in pytest's folder: a unix socket's path has at most 107 bytes.
     rundir = Path(tempfile.mkdtemp(prefix="plait-ovs-"))
     switch = OpenVSwitch(rundir)

@@ -1,4 +1,4 @@
-# Runs `make test` with each datapath. actionlint has checked this workflow, but it has never run.
+# Runs `make ci` with each datapath. actionlint has checked this workflow, but it has never run.
 name: CI
 
 on:

@@ -125,7 +125,6 @@ async def shop(cluster, restarted):
     return shop
 
 
-@pytest.mark.slow
 async def test_each_forbidden_change_is_refused_and_succeeds_once_the_host_is_released(cluster, shop):
     own, api = shop.own, shop.api
     await shop.admin.ports.set(api.id, groups=("api", "watched"))

@@ -8,4 +8,4 @@ CHOSEN = os.environ.get("PLAIT_DATABASES", "").split()
 BESIDES_ETCD = [kind for kind in CHOSEN if kind != "etcd"]
 
 QUICK = ["redis", "ovsdb"]
-"""Servers that start at once, one of each family of drivers: `make test` runs the contract with them."""
+"""Servers that start at once, one of each family of drivers: `make ci` runs the contract with them."""

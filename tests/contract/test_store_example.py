@@ -1,6 +1,6 @@
 """The example driver is installed as a package of its own, and passes the suite that ships with Plait.
 
-`make test` runs a part of the suite, `make databases` all of it.
+`make ci` runs a part of the suite, `make databases` all of it.
 """
 
 import os

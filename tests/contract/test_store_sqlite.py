@@ -15,6 +15,7 @@ from pathlib import Path
 from tempfile import gettempdir
 
 import pytest
+from tests.support.privileges import privileged
 
 from plait.store.api import (
     Change,
@@ -92,7 +93,7 @@ async def test_a_damaged_file_says_how_to_recover_it(path):
     await store.close()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@privileged
 def test_a_full_disk_says_so_and_keeps_what_was_acknowledged(tmp_path):
     url = f"sqlite://{tmp_path}/plait.db"
     script = 'mount -t tmpfs -o size=1m tmpfs "$0" && exec "$@"'

@@ -6,12 +6,13 @@ import shutil
 import signal
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from itertools import count
 from pathlib import Path
 from types import FrameType
 
 import pytest
+from tests.support.first_tier import SHORT_LAB
 from tests.support.tiers import FinalFailure
 from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import Tally, carried, tally
@@ -27,6 +28,8 @@ from plait.lab.waiting import wait_until
 from plait.model.entities import Network, Transport
 
 _HERE = Path(__file__).parent
+_PROGRAMS = ("tcpdump", "etcd", "traceroute", "tracepath", "udhcpc", "dhclient", "dhcpcd")
+_PROGRAMS += ("dig", "busybox", "musl-gcc", "keepalived")
 _numbers = count(1)
 _made_by: dict[int, list[str]] = {}
 """VNI of the shared lab -> the tests that had a network with it."""
@@ -55,18 +58,21 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
     Those of a folder that share one are run by one process.
     """
-    try:
-        require("tcpdump", "etcd", "traceroute", "tracepath", "udhcpc", "dhclient", "dhcpcd")
-        require("dig", "busybox", "musl-gcc", "keepalived")
-        missing = ""
-    except LabError as error:
-        missing = str(error)
     for item in items:
         if _HERE in item.path.parents:
             item.add_marker(pytest.mark.lab)
             item.add_marker(pytest.mark.xdist_group(_place_of_lab(item)))
-            if missing:
+            if missing := _missing(() if item.path.match(SHORT_LAB) else _PROGRAMS):
                 item.add_marker(pytest.mark.skip(reason=missing))
+
+
+@cache
+def _missing(programs: tuple[str, ...]) -> str:
+    try:
+        require(*programs)
+    except LabError as error:
+        return str(error)
+    return ""
 
 
 def _place_of_lab(item: pytest.Item) -> str:

@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from tests.support import ports
+from tests.support.privileges import skip_unless_privileged
 
 from plait.lab.lab import uses_kernel_datapath
 from plait.lab.switch import SCHEMA
@@ -217,8 +218,7 @@ def start_database(tmp_path: Path) -> Iterator[Callable[..., DatabaseServer]]:
 def switch(tmp_path: Path) -> Iterator[Switch]:
     """A whole Open vSwitch, running, with an empty database."""
     _require("ovs-vswitchd", "ovsdb-server", "ip")
-    if os.geteuid() != 0:
-        pytest.skip("network namespaces need root")
+    skip_unless_privileged()
     switch = Switch(tmp_path)
     switch.start()
     switch.start_vswitchd()

@@ -1,10 +1,9 @@
 """The kernel's own tracker says which connections are closed, and which have a translated source."""
 
-import os
 import subprocess
 import sys
 
-import pytest
+from tests.support.privileges import privileged
 
 COUNT = """
 import socket, subprocess
@@ -24,7 +23,7 @@ print(*(counts[7] for counts in count_by_zone()))
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@privileged
 def test_closed_connections_are_counted_apart() -> None:
     assert subprocess.check_output(["unshare", "--net", sys.executable, "-c", COUNT]).split() == [b"6", b"3"]
 
@@ -44,7 +43,7 @@ for path, port, has_dnat in sorted(source_nat()):
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@privileged
 def test_only_connections_with_a_translated_source_are_listed() -> None:
     output = subprocess.check_output(["unshare", "--net", sys.executable, "-c", TRANSLATE], text=True)
     assert output.splitlines() == [

@@ -1,11 +1,11 @@
 """A confined container has its guard when its start goes on, with no resolver and no other task running."""
 
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.support.privileges import privileged
 
 from plait.agent.engine import Engine
 from plait.features.dns.docker_daemon import DockerDaemon
@@ -17,7 +17,7 @@ from plait.model.policy import CLOSED, Group
 from plait.model.view.records import Change
 from plait.net import host_dns, namespaces
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = privileged
 GROUPS = (
     Group(id="r", name="strict", restrict_dns=True),
     Group(id="c", name=CLOSED),

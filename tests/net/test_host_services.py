@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from tests.support.privileges import skip_unless_privileged
 
 from plait.net import namespaces
 from plait.net.host_services import Place, ensure, place_of
@@ -67,8 +68,9 @@ class Host:
 
 @pytest.fixture
 def host() -> Iterator[Host]:
-    if os.geteuid() != 0 or shutil.which("ip") is None:
-        pytest.skip("network namespaces need root and iproute2")
+    skip_unless_privileged()
+    if shutil.which("ip") is None:
+        pytest.skip("network namespaces need iproute2")
     made = Host()
     yield made
     made.end()

@@ -17,6 +17,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
 import pytest
+from tests.support.privileges import skip_unless_privileged
 
 from plait.agent.engine import Engine
 from plait.features.metadata.agent import MAX_BODY_BYTES, MAX_OF_GUEST, Guests, MetadataServer
@@ -61,8 +62,9 @@ class Place:
 
 @pytest.fixture
 async def place() -> AsyncIterator[Place]:
-    if os.geteuid() != 0 or shutil.which("ip") is None:
-        pytest.skip("network namespaces need root and iproute2")
+    skip_unless_privileged()
+    if shutil.which("ip") is None:
+        pytest.skip("network namespaces need iproute2")
     made = Place()
     made.make()
     yield made

@@ -1,1 +1,1 @@
-"""The suites that run part by part: `make gate`, `make test-all`, `make kernel` and `make machines`."""
+"""The suites that run part by part: `make ci PARTS=…`, `gate`, `test-all`, `kernel` and `machines`."""

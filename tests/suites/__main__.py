@@ -1,4 +1,4 @@
-"""Run a suite: python -m tests.suites gate|test-all|kernel|machines [PART…]
+"""Run a suite: python -m tests.suites ci|gate|test-all|kernel|machines [PART…]
 
 Without names, the gate runs all its parts, and another suite those that have not passed at this commit.
 """
@@ -13,6 +13,7 @@ from tests.suites.runner import Record, current_commit, run
 
 _CORES = len(os.sched_getaffinity(0))
 _SUITES = {
+    "ci": (parts.ci, min(_CORES + 1, 5)),
     "gate": (parts.gate, min(_CORES, 4)),
     "test-all": (parts.test_all, min(_CORES + 1, 5)),  # Labs often wait.
     "kernel": (parts.kernel, min(_CORES, 4)),

@@ -84,6 +84,12 @@ def gate() -> Iterator[Part]:
         yield Part(name, ("env", path, "scripts/kernel", "--strict-skips", *labs))
 
 
+def ci() -> Iterator[Part]:
+    pytest = (sys.executable, "-m", "pytest", "-rfEsR", "--strict-skips", "--numprocesses=1")
+    for name, paths in folders().items():
+        yield Part(name, (*pytest, *paths))
+
+
 def test_all() -> Iterator[Part]:
     # In a worker, tests that only compute get a low priority (tests/conftest.py).
     pytest = (sys.executable, "-m", "pytest", "-rfEsR", "--slow", "--numprocesses=1")
@@ -101,7 +107,9 @@ def kernel() -> Iterator[Part]:
 
 
 def machines() -> Iterator[Part]:
-    return map(_machines, ("manual", "server", "moved", "containers", "shapes", "release", "virtual"))
+    return map(
+        _machines, ("manual", "server", "moved", "upgraded", "containers", "shapes", "release", "virtual")
+    )
 
 
 def folders() -> dict[str, list[str]]:

@@ -1,6 +1,6 @@
 """A plugin for pytest: with `--strict-skips`, a skipped test fails unless its reason is listed here.
 
-`make test` installs all programs that its tests need, so a missing one must not leave the run green. The list
+`make ci` installs all programs that its tests need, so a missing one must not leave the run green. The list
 has the accepted reasons instead of the others, so that it also catches a new skip.
 """
 

@@ -1,4 +1,4 @@
-"""A plugin for pytest: the quick tier of `make check` and `make test`, and the full one of `--slow`."""
+"""A plugin for pytest: slow tests and most seeds run only with `--slow`, and not in `make ci`."""
 
 import gc
 import math
@@ -38,7 +38,6 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "ci: needs no lab, but is too costly for `make test`")
     config.addinivalue_line("markers", "slow: runs only by name, or with `--slow` as in `make test-all`")
     config.addinivalue_line("markers", "flaky: is retried once; set by `tests.support.tiers.flaky`")
 

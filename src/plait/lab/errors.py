@@ -2,6 +2,9 @@
 
 import os
 import shutil
+from functools import cache
+
+from plait.net import programs
 
 # The programs that a lab runs, and their Debian packages.
 TOOLS = {
@@ -28,12 +31,27 @@ class CommandError(LabError):
         self.status = status
 
 
-def require(*extra: str) -> None:
-    """Raise LabError unless this process is root and the tools of a lab (and `extra`) are installed."""
+@cache
+def missing_privileges() -> str:
+    """Return why this process can't set up a network namespace, with the remedy; "" if it can.
+
+    It makes the attempt, because root in a container lacks the capabilities, and can't write sysctls.
+    """
     if os.geteuid() != 0:
-        raise LabError(
-            f"a lab needs root for its network namespaces, this is user {os.geteuid()}: run it with sudo"
+        return f"a lab needs root for its network namespaces, this is user {os.geteuid()}: run it with sudo"
+    attempt = ("unshare", "--net", "--mount", "/bin/sh", "-c", "echo 0 >/proc/sys/net/ipv4/ip_forward")
+    if shutil.which("unshare") and programs.run(*attempt).returncode:
+        return (
+            "a lab needs network namespaces, which root may not set up here: "
+            "start this container with --privileged"
         )
+    return ""
+
+
+def require(*extra: str) -> None:
+    """Raise LabError unless this process may create a lab, and its tools (and `extra`) are installed."""
+    if reason := missing_privileges():
+        raise LabError(reason)
     packages = TOOLS | {
         "tcpdump": "tcpdump",
         "etcd": "etcd-server",

@@ -1,4 +1,4 @@
-"""Servers of a test's own. `make databases` runs these tests with all; `make test` runs `quick` ones."""
+"""Servers of a test's own. `make databases` runs these tests with all; `make ci` runs `quick` ones."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

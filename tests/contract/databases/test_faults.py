@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 
 import pytest
 from tests.support.daemons.databases import Deployment
+from tests.support.privileges import skip_unless_privileged
 
 from plait.lab.recipes import promote
 from plait.store.api import Change, CommitsLost, Compacted, Put, StoreUnavailable
@@ -121,8 +122,7 @@ async def test_a_commit_whose_answer_is_lost_is_not_sent_again(database, kind, o
 
 @pytest.fixture
 def small_disk(tmp_path):
-    if os.geteuid():
-        pytest.skip("needs root to mount a small disk")
+    skip_unless_privileged()
     data = tmp_path / "0" / "data"
     data.mkdir(parents=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m,mode=700", "plait-test", data], check=True)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-LOCKS = ("requirements.lock", "requirements-dev.lock")
+LOCKS = ("requirements.lock", "requirements-test.lock", "requirements-dev.lock")
 _PINNED = re.compile(r"^([A-Za-z0-9._-]+)==(\S+)", re.MULTILINE)
 
 
@@ -32,11 +32,13 @@ def test_a_lock_names_no_index_and_every_line_has_a_hash(lock: str) -> None:
 def test_everything_that_is_asked_for_is_locked() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needed = {_canonical(each) for each in project["project"]["dependencies"]}
-    tools = {_canonical(each) for each in project["project"]["optional-dependencies"]["dev"]}
     assert needed <= pinned("requirements.lock").keys(), "run `make lock`"
-    assert needed | tools <= pinned("requirements-dev.lock").keys(), "run `make lock`"
+    for extra in ("test", "dev"):
+        needed |= set(map(_canonical, project["project"]["optional-dependencies"][extra])) - {"plait"}
+        assert needed <= pinned(f"requirements-{extra}.lock").keys(), "run `make lock`"
 
 
 def test_tested_versions_are_those_that_a_host_installs() -> None:
     runtime, tested = pinned("requirements.lock"), pinned("requirements-dev.lock")
     assert {name: tested.get(name) for name in runtime} == runtime
+    assert pinned("requirements-test.lock").items() <= tested.items()

@@ -1,0 +1,84 @@
+"""`make test` and the rest of CI run each test once, and a machine without labs is told the remedy."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from plait.lab.errors import missing_privileges
+
+ROOT = Path(__file__).parents[3]
+FILES = {
+    "pytest.ini": "",
+    "tests/unit/test_rootless.py": """
+import pytest
+@pytest.fixture
+def ovs(): ...
+def test_cheap(): ...
+def test_with_a_switch(ovs): ...
+def test_with_a_program(): pytest.skip("nft is missing")
+@pytest.mark.ci
+def test_costly(): ...
+@pytest.mark.slow
+def test_slow(): ...
+""",
+    "tests/lab/test_essentials.py": "def test_short_lab(): ...",
+    "tests/lab/test_other.py": "def test_other_lab(): ...",
+}
+FIRST = {"cheap", "short_lab"}
+REST = {"with_a_switch", "costly", "other_lab"}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [("", FIRST), ("--rest", REST), ("tests", FIRST | REST), ("--slow", FIRST | REST | {"slow"})],
+)
+def test_each_test_is_in_one_tier(tmp_path, options, expected):
+    for name, text in FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    plugins = "-p tests.support.tiers -p tests.support.first_tier -p xdist.plugin"
+    command = [sys.executable, "-m", "pytest", "-rp", "-n1", *plugins.split(), *options.split()]
+    env = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    output = subprocess.check_output(command, cwd=tmp_path, env=env, text=True)
+    assert set(re.findall(r"PASSED .*::test_(\w+)", output)) == expected
+    assert ("Skipped (1): nft is missing" in output) == ("'make ci' runs them" in output) == (not options)
+
+
+def pretend(folder, monkeypatch, **programs):
+    """Put scripts with these names and bodies first in PATH."""
+    for name, body in programs.items():
+        (folder / name).write_text(f"#!/bin/sh\n{body}\n")
+        (folder / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+
+
+@pytest.mark.parametrize(
+    ("programs", "remedy"),
+    [
+        ({"uname": "echo Darwin"}, "this is Darwin: use Debian 12"),
+        ({"id": "echo 1000", "sudo": "exit 1"}, "has no sudo: run this again after 'su'"),
+        ({"id": "echo 0", "unshare": "exit 1"}, "start this container with --privileged"),
+        ({"id": "echo 0", "unshare": "exit 0"}, "this system is ubuntu: use Debian 12"),
+    ],
+)
+def test_the_setup_of_labs_refuses_in_one_line_before_it_installs(tmp_path, monkeypatch, programs, remedy):
+    pretend(tmp_path, monkeypatch, **programs, **{"apt-get": "echo installing; exit 1"})
+    (tmp_path / "os-release").write_text('ID="ubuntu"\nID_LIKE=debian\n')
+    monkeypatch.setenv("OS_RELEASE", str(tmp_path / "os-release"))
+    (tmp_path / "scripts").symlink_to(ROOT / "scripts")
+    command = [tmp_path / "scripts/setup", "lab", "docker", "absent:absent"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    (line,) = (done.stdout + done.stderr).splitlines()
+    assert (done.returncode, remedy in line) == (1, True), line
+
+
+@pytest.mark.parametrize(("status", "is_refused"), [(0, False), (1, True)])
+def test_a_lab_asks_root_for_a_namespace(tmp_path, monkeypatch, status, is_refused):
+    pretend(tmp_path, monkeypatch, unshare=f"exit {status}")
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    assert ("--privileged" in missing_privileges.__wrapped__()) == is_refused
