@@ -21,14 +21,17 @@ from typing import Any
 import msgspec
 from tests.releases import readings
 from tests.releases.inputs import write_files
-from tests.releases.readings import MovedProject, find_folder
+from tests.releases.readings import Adoption, MovedProject, find_folder
 
 from plait.agent import state_cache
 from plait.agent import state_cache_journal as journal
 from plait.agent.api import without_store
 from plait.agent.replica.records import ReplicaRecords
 from plait.cluster import options
+from plait.cluster.admission import tokens
 from plait.cluster.files import Files
+from plait.cluster.machine import firewall
+from plait.cluster.recovery import recovering, recovery_plan, standby
 from plait.diagnose.bundle import archive
 from plait.features.encryption import membership
 from plait.features.https import settings as proxy
@@ -46,16 +49,9 @@ from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
 
-try:
-    from plait.cluster.admission import tokens
-    from plait.cluster.machine import firewall
-    from plait.cluster.recovery import recovering, recovery_plan, standby
-except ImportError:  # A release whose `cluster` has no subfolders.
-    from plait.cluster import firewall, recovering, recovery_plan, standby, tokens
-
-LAST_RELEASE = Path(__file__).parent / "b61fbb31"
+LAST_RELEASE = Path(__file__).parent / "d9f6a7ed"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
-_MAPS |= {"own_addresses", "records", "silent_s"}
+_MAPS |= {"labels", "networks", "options", "own_addresses", "records", "silent_s"}
 """The fields whose values have any keys, so that a further key is no unknown field."""
 
 
@@ -199,7 +195,8 @@ def _write_replica(folder: Path) -> bytes:
     """Write the notes and the ports of the release's replica again."""
     with closing(journal.DiskView(readings.unpacked(LAST_RELEASE / "host/replica.gz", folder))) as disk:
         records = ReplicaRecords("h1", disk)
-        for topic, kind in (("container", Container), ("moved project", MovedProject)):
+        kinds = {"container": Container, "moved project": MovedProject, "adopted network": Adoption}
+        for topic, kind in kinds.items():
             for name, note in records.notes(topic, kind).items():
                 records.note(topic, name, note)
         for docker in records.find_all(DockerNetwork, keys.docker.prefix("h1")):
@@ -240,11 +237,6 @@ def _write_outage(folder: Path) -> bytes:
     notes = without_store.read_notes(_unpacked("outage", folder))
     notes.hosts, notes.members = {"h2": Host(name="h2")}, recovery_plan.members(_released_copy(folder))
     return _numbered(notes)
-
-
-def _reader(module: Any, name: str, kind: type) -> Callable[[Path], Any]:
-    """Return a module's reader. The release has none, and decodes the file where it needs it."""
-    return getattr(module, name, lambda file: msgspec.json.decode(file.read_bytes(), type=kind))
 
 
 def _write_firewall(folder: Path) -> bytes:
@@ -384,7 +376,7 @@ FORMATS = (
         "outage",
         "agent.api.without_store",
         _write_outage,
-        _reader(without_store, "read_notes", without_store._Notes),
+        without_store.read_notes,
     ),
     Format(
         "proxy.json",
@@ -392,7 +384,7 @@ FORMATS = (
         lambda folder: _numbered(
             proxy.ProxySettings(run_dir="/run", custom={"a": proxy.CustomSite("", [], [])})
         ),
-        _reader(proxy, "read_settings", proxy.ProxySettings),
+        proxy.read_settings,
     ),
     Format(
         "firewall",
@@ -423,10 +415,8 @@ FORMATS = (
         lambda folder: _numbered(docker_dns.with_resolver("{}", ["192.0.2.53", "192.0.2.54"])),
         lambda file: docker_dns.read_record(file.with_name("daemon.json")),
     ),
-    Format(
-        "last-valid-options", "agent.options.last_valid", _write_options, _read_options, is_released=False
-    ),
-    Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts, is_released=False),
+    Format("last-valid-options", "agent.options.last_valid", _write_options, _read_options),
+    Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts),
     Format(
         "br-int.flows",
         "net.vswitch.saved_flows",
@@ -434,7 +424,6 @@ FORMATS = (
         _read_flows,
         _replacing(b"format\x01", b"format\x02"),
         _flows_with_unknown_fields,
-        is_released=False,
     ),
     Format(
         "moved folder",

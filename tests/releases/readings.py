@@ -34,11 +34,17 @@ except ImportError:  # A release whose `cluster` has no subfolders.
     from plait.cluster import recovery_plan, standby, tokens
 
 try:
+    from plait.docker.adoption.records import Adoption
     from plait.docker.compose.folder import find_folder
     from plait.docker.containers.placement import MovedProject
 except ImportError:  # A release without the package `docker`.
     from plait.compose.folder import find_folder
     from plait.frontends.docker.moved import MovedProject
+
+    try:
+        from plait.frontends.docker.adoption.records import Adoption
+    except ImportError:  # A release that adopts no networks.
+        Adoption = dict
 
 
 def unpacked(file: Path, scratch: Path) -> Path:
@@ -63,6 +69,7 @@ def replica_in(file: Path) -> Any:
         "pending": {key: (each.value is None, each.is_new) for key, each in records.pending.items()},
         "containers": {each.members[0].name: each for each in containers},
         "moved": records.notes("moved project", MovedProject),
+        "adopted": records.notes("adopted network", Adoption),
         "untidy": records.notes("removed network", DockerNetwork),
     }
 

@@ -34,7 +34,7 @@ RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.
 NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
 NEED_AN_AGENT += ("suggest", "traffic")
 OF_NEWER_KINDS = ("device show", "device config", "http show", "application")
-"""No release has objects for these commands yet."""
+"""No release has objects for these commands in `store.db.gz`."""
 
 
 @pytest.fixture(params=RELEASES, ids=lambda each: each.name)
@@ -217,6 +217,14 @@ def test_its_store_with_containers_has_no_fault(release: Path, plait: Cli) -> No
     assert plait.ok("http", "list", "-q").out == "shop.example.com\n"
     assert plait.ok("why", "shop/api", "shop/db", "--port=80", "-o", "json").json["passes"]
     assert not plait("why", "shop/api", "shop/db", "--port=22", "-o", "json").json["passes"]
+
+
+@releases_with("host/answers.json")
+def test_its_placements_and_grants_give_the_same_answers(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    for line, was in json.loads((release / "host/answers.json").read_text()).items():
+        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
 
 
 @releases_with("host/view.gz")
