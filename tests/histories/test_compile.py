@@ -44,6 +44,7 @@ def assert_equals_fresh(kept: Kept) -> None:
 
 @settings(max_examples=sized(150), deadline=None)
 @given(st.booleans(), histories)
+@pytest.mark.ci
 def test_at_every_step_incremental_equals_full_and_says_exactly_what_it_touched(
     begins_full: bool, history: list[list[Change]]
 ) -> None:
@@ -74,6 +75,7 @@ def test_at_every_step_incremental_equals_full_and_says_exactly_what_it_touched(
 
 @settings(max_examples=sized(60), deadline=None)
 @given(st.booleans(), histories)
+@pytest.mark.ci
 def test_the_order_and_grouping_of_news_does_not_matter(
     begins_full: bool, history: list[list[Change]]
 ) -> None:
@@ -101,6 +103,7 @@ def test_the_order_and_grouping_of_news_does_not_matter(
 
 @settings(max_examples=sized(60), deadline=None)
 @given(histories)
+@pytest.mark.ci
 def test_view_touches_nothing_when_records_are_repeated(history: list[list[Change]]) -> None:
     kept = Kept()
     changes = [change for batch in [full_world(), *history] for change in batch]
@@ -110,6 +113,7 @@ def test_view_touches_nothing_when_records_are_repeated(history: list[list[Chang
 
 @settings(max_examples=sized(60), deadline=None)
 @given(histories)
+@pytest.mark.ci
 def test_nothing_is_left_when_everything_is_gone(history: list[list[Change]]) -> None:
     kept, empty = Kept(), Kept()
     changes = [change for batch in [full_world(), *history] for change in batch]
@@ -125,6 +129,7 @@ def test_nothing_is_left_when_everything_is_gone(history: list[list[Change]]) ->
 
 @settings(max_examples=sized(100), deadline=None)
 @given(st.booleans(), histories)
+@pytest.mark.ci
 def test_indexes_equal_a_search_through_everything(begins_full: bool, history: list[list[Change]]) -> None:
     view = View(ME)
     for batch in [full_world(), *history] if begins_full else history:
@@ -146,6 +151,7 @@ def test_indexes_equal_a_search_through_everything(begins_full: bool, history: l
 
 @settings(max_examples=sized(100), deadline=None)
 @given(batches)
+@pytest.mark.ci
 def test_every_flow_does_only_what_its_table_declares(batch: list[Change]) -> None:
     kept = Kept()
     kept.hear([*full_world(), *batch])

@@ -103,6 +103,7 @@ class Checked:
 
 
 @pytest.mark.parametrize("histories", [test_containers, test_docker])
+@pytest.mark.ci
 def test_managers_accept_an_agent_s_commits_and_no_forgery_of_them(histories, monkeypatch):
     results = Counter()
 

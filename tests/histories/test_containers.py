@@ -262,6 +262,7 @@ async def check_healed(intent, hosts, *, may_lose=False):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PLAIT_CONTAINER_SEEDS", sized(1000, quick=20)))))
+@pytest.mark.ci
 def test_no_address_is_used_twice_and_the_store_catches_up(seed):
     rush(history(seed))
 

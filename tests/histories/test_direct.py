@@ -46,6 +46,7 @@ def choices(view: View) -> list[Change]:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.ci
 def test_incremental_equals_full(seed: int) -> None:
     chance, view = random.Random(seed), CLUSTER.view("h1")
     compiler, possible = Compiler(view), choices(view)

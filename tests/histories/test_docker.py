@@ -262,6 +262,7 @@ async def history(seed):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PLAIT_DOCKER_SEEDS", sized(500, quick=12)))))
+@pytest.mark.ci
 def test_containers_are_never_open_and_end_with_exactly_their_ports(seed):
     rush(history(seed))
 

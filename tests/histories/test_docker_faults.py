@@ -32,6 +32,7 @@ async def run(docker, name, labels=None, networks=("back",), published=0):
 
 
 @on_host
+@pytest.mark.ci
 async def test_containers_get_their_names_while_the_status_names_those_that_hang(host, docker):
     for number in range(9):
         docker.hang(await run(docker, f"hung{number}"))
@@ -187,6 +188,7 @@ def restart_without_records(host):
 
 
 @on_host
+@pytest.mark.ci
 async def test_the_status_names_a_refused_start_on_a_host_without_store_and_replica(host, docker):
     restart_without_records(host)
     web = await run(docker, "web")

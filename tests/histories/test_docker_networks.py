@@ -53,6 +53,7 @@ async def history(seed):
 
 
 @pytest.mark.parametrize("seed", range(sized(200, quick=10)))
+@pytest.mark.ci
 def test_a_network_has_egress_in_every_order_of_creations_and_removals(seed):
     rush(history(seed))
 
@@ -113,5 +114,6 @@ async def history_with_crashes(seed):
 
 
 @pytest.mark.parametrize("seed", range(sized(100, quick=4)))
+@pytest.mark.ci
 def test_a_network_has_egress_and_is_removed_although_agents_crash_at_any_step(seed):
     rush(history_with_crashes(seed))

@@ -32,6 +32,7 @@ async def test_containers_start_with_their_recorded_groups_while_dockerd_answers
 
 
 @on_host
+@pytest.mark.ci
 async def test_new_containers_leave_a_stopped_one_its_address_during_an_outage(host, docker):
     job, old = await run(docker, "job"), await run(docker, "old")
     address = job.endpoints["back"]["IPAddress"]
@@ -88,5 +89,6 @@ async def history(seed):
 
 
 @pytest.mark.parametrize("seed", range(sized(100, quick=6)))
+@pytest.mark.ci
 def test_a_service_without_backends_is_a_problem_until_its_last_container_is_removed(seed):
     rush(history(seed))

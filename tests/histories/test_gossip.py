@@ -45,6 +45,7 @@ ONCE_BROKEN = (454, 1050, 3228, 14647)
 
 
 @pytest.mark.parametrize("seed", [*range(24), *ONCE_BROKEN])
+@pytest.mark.ci
 def test_after_any_history_all_agree(seed: int) -> None:
     play(seed)
 
@@ -59,6 +60,7 @@ def cluster_of(count: int, *, seed: int = 1, loss: float = 0.05) -> Cluster:
     return cluster
 
 
+@pytest.mark.ci
 def test_a_dead_host_is_found_within_three_seconds_and_no_living_one_is_blamed() -> None:
     cluster = cluster_of(25)
     cluster.run(60)
@@ -91,6 +93,7 @@ def test_an_agent_may_be_away_for_longer_than_a_host() -> None:
 
 
 @pytest.mark.parametrize("size", [3, 4, 8])
+@pytest.mark.ci
 def test_no_host_declares_a_busy_agent_dead_before_its_kernel_could_answer(size: int) -> None:
     """A host that accuses late finds the suspicion almost over, and a host under load answers slowly."""
     for seed in range(15):
@@ -116,6 +119,7 @@ def test_a_host_that_stopped_on_purpose_stays_until_its_time_is_over() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.ci
 def test_two_against_three_for_a_minute_leave_no_trace_two_seconds_later(seed: int) -> None:
     cluster = cluster_of(5, seed=seed)
     cluster.write("h0", "n", "moves", b"1")
@@ -137,6 +141,7 @@ def test_two_against_three_for_a_minute_leave_no_trace_two_seconds_later(seed: i
     assert cluster.downs[apart:] == []
 
 
+@pytest.mark.ci
 def test_records_of_a_dead_host_are_kept_for_its_return_and_expire_in_the_end() -> None:
     cluster = Cluster(1, Weather(loss=0.05), Timing(forget_s=60))
     for name in ("h0", "h1", "h2", "h3"):
@@ -211,6 +216,7 @@ def test_a_host_hears_nothing_of_networks_that_it_has_no_part_in() -> None:
     assert cluster.disagreements("foreign") == []
 
 
+@pytest.mark.ci
 def test_a_newcomer_that_says_it_knows_all_knows_all() -> None:
     """Also when every fifth datagram is lost, and all is too much for one."""
     cluster = cluster_of(9, loss=0.2)
@@ -231,6 +237,7 @@ def test_a_newcomer_that_says_it_knows_all_knows_all() -> None:
     assert missing == [0] * 20
 
 
+@pytest.mark.ci
 def test_one_that_says_much_does_not_delay_one_that_says_little() -> None:
     cluster = cluster_of(9, loss=0)
     for number in range(5):

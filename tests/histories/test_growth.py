@@ -13,6 +13,8 @@ from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
 
+import pytest
+
 from plait.agent.agent import Agent
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping
@@ -234,6 +236,7 @@ async def live(host: Host, store: Store, number: int) -> None:
     )
 
 
+@pytest.mark.ci
 async def test_an_agent_and_its_store_hold_nothing_of_what_is_gone(tmp_path: Path) -> None:
     store = MemoryStore()
     await begin(store)

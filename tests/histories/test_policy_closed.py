@@ -1,5 +1,6 @@
 """No flow leads around the policy of a filtered port, for any known records in any order."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -61,6 +62,7 @@ def policy_set(actions: list[Action]) -> str:
 
 @settings(max_examples=sized(200), deadline=None)
 @given(st.booleans(), histories)
+@pytest.mark.ci
 def test_flows_into_and_out_of_a_filtered_port_pass_its_policy(
     begins_full: bool, history: list[list[Change]]
 ) -> None:

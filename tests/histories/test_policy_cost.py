@@ -105,6 +105,7 @@ def large() -> Agent:
     return Agent([*BASE, *rules, *map(member, range(MEMBERS))])
 
 
+@pytest.mark.ci
 def test_a_member_more_or_less_costs_two_flows_an_address_and_its_way(large: Agent) -> None:
     one = member(MEMBERS)
     way = 1 + 2 + 1  # L2; ARP and ND for its address and link-local address
@@ -192,6 +193,7 @@ def test_a_rule_costs_the_same_however_many_name_the_same_group() -> None:
     assert calls(agent(400), one) < 1.2 * calls(agent(20), one)
 
 
+@pytest.mark.ci
 def test_the_first_filtered_port_of_a_network_costs_the_same_however_many_networks_have_some() -> None:
     def in_network(number: int) -> tuple[ViewRecord, ...]:
         port, _ = own_port(number % 250, "db")

@@ -1,5 +1,6 @@
 """Incremental equals full for any change of a published service and of the things that it needs."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -66,6 +67,7 @@ BEGINNING = (SHOP, PUBLISHED, backend(A, 0), backend(B, 1))
 
 @settings(max_examples=sized(150), deadline=None)
 @given(st.lists(st.sampled_from(CHANGES), min_size=1, max_size=12))
+@pytest.mark.ci
 def test_at_every_step_incremental_equals_full(history: list[Change]) -> None:
     view = view_of("h1", *(Change(type(each), each.id, each) for each in BEGINNING))
     compiler = Compiler(view)

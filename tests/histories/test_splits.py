@@ -216,6 +216,7 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(sized(150, quick=8)))
+@pytest.mark.ci
 async def test_a_split_is_reported_and_ends_without_a_silent_change(seed: int, tmp_path: Path) -> None:
     world = World(tmp_path, chance := Random(seed))
     await world.begin()

@@ -5,6 +5,7 @@ from collections.abc import Coroutine, Iterable
 from contextlib import suppress
 from typing import Any
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.stores import FaultyStore
@@ -169,6 +170,7 @@ histories = st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 3)), max_s
 @example([("create", 1), ("restore", 0), ("restart", 0)])
 @example([("empty", 0), ("create", 1), ("restart", 0), ("restore", 0)])
 @example([("unbind", 0), ("replace", 0), ("accept", 0)])
+@pytest.mark.ci
 def test_a_port_leaves_its_host_only_by_intent_whatever_becomes_of_the_store(
     history: list[tuple[str, int]],
 ) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-ROOTLESS = tuple(f"tests/{name}" for name in ("unit", "trace", "histories", "api", "releases", "pinned"))
+_FOLDERS = ("tests/unit", "tests/trace", "tests/histories")
 SHORT_LAB = "tests/lab/test_essentials.py"
 _REAL_SWITCHES = {"ovs", "ovs_of_hosts"}
 
@@ -29,14 +29,14 @@ def _runs_first_tier(config: pytest.Config) -> bool:
 def _is_in_first_tier(item: pytest.Item) -> bool:
     if item.get_closest_marker("ci") or _REAL_SWITCHES.intersection(getattr(item, "fixturenames", ())):
         return False
-    return any(item.path.is_relative_to(item.config.rootpath / path) for path in (*ROOTLESS, SHORT_LAB))
+    return any(item.path.is_relative_to(item.config.rootpath / path) for path in (*_FOLDERS, SHORT_LAB))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """The first tier imports no other tests, because it installs none of their libraries."""
     if not _runs_first_tier(config):
         return None
-    for path in (*ROOTLESS, SHORT_LAB):
+    for path in (*_FOLDERS, SHORT_LAB):
         wanted = config.rootpath / path
         if collection_path.is_relative_to(wanted) or wanted.is_relative_to(collection_path):
             return None

@@ -120,6 +120,7 @@ def test_unknown_backends_count_as_dead_only_once_the_service_is_asked_for() -> 
     assert slots(Kept(*ASKING, *UNKNOWN, opened(SERVICE))) == slots(Kept(*UNKNOWN)) != slots(Kept())
 
 
+@pytest.mark.ci
 def test_flows_are_declared_and_equal_a_fresh_compile_after_any_change() -> None:
     questions = (SERVICE, Question("web", LookupKind.MAC, A2.mac), Question("db", LookupKind.ADDRESS, B2.ip6))
     changes = [*ASKING, *map(opened, questions), *known(A2), in_group(B2, "foes"), *denying_foes()]

@@ -145,6 +145,7 @@ def way(path: Path) -> list[str]:
 
 @pytest.mark.parametrize("version", [4, 6])
 @pytest.mark.parametrize("link", range(3))
+@pytest.mark.ci
 def test_a_request_and_its_answer_pass_the_same_members_in_opposite_order(version: int, link: int) -> None:
     request = tcp(A, B, version=version)
     there = send(stored(), A, request, link)
@@ -264,6 +265,7 @@ def _variants() -> Iterator[list[Change]]:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.ci
 def test_incremental_flows_equal_fresh_ones_and_are_declared(seed: int) -> None:
     choose, variants, view = random.Random(seed).choice, list(_variants()), stored().view("h1")
     compiler = Compiler(view)
@@ -314,6 +316,7 @@ def test_a_classifier_steers_the_packets_that_match_all_its_fields(fields: Any, 
 
 @pytest.mark.parametrize("version", [4, 6])
 @pytest.mark.parametrize("is_one_way", [True, False])
+@pytest.mark.ci
 def test_answers_of_a_classifier_pass_the_functions_unless_the_chain_is_one_way(
     version: int, is_one_way: bool
 ) -> None:

@@ -166,6 +166,7 @@ def confined_world(
     return world, oracle, flows
 
 
+@pytest.mark.ci
 def test_a_complete_grant_changes_the_fate_of_no_packet() -> None:
     for seed in SEEDS:
         world, oracle, flows = confined_world(seed, granted=1)
@@ -173,6 +174,7 @@ def test_a_complete_grant_changes_the_fate_of_no_packet() -> None:
             assert flows.fates(attempt) == oracle.fates(attempt), f"world {seed}: {attempt}"
 
 
+@pytest.mark.ci
 def test_why_and_trace_agree_when_a_grant_is_incomplete() -> None:
     stopped = 0
     for seed in SEEDS:

@@ -151,6 +151,7 @@ def _overlapping(prefix: str) -> DirectLink:
     ],
     ids=["encrypts", "far encrypts", "migrates", "overlap", "third overlaps", "holds a host", "IPv6 only"],
 )
+@pytest.mark.ci
 def test_both_ways_take_the_tunnel_when_a_host_takes_no_part(stored: Stored) -> None:
     for source, target in permutations(("red1", "red2")):
         assert transport(way(source, datagram(source, target, 0), stored)) == "vxlan"
@@ -215,6 +216,7 @@ def with_connection(host: str, connection: DirectConnection) -> SimulatedHost:
 
 
 @both_families
+@pytest.mark.ci
 def test_a_host_with_one_address_gets_tcp_and_udp_by_number_and_the_rest_by_tunnel(family: int) -> None:
     macs, ends = (
         (mac_number(PORTS[each].mac) for each in ("red1", "red3")),
@@ -235,6 +237,7 @@ def test_a_host_with_one_address_gets_tcp_and_udp_by_number_and_the_rest_by_tunn
 
 @both_families
 @pytest.mark.parametrize(("client", "server"), [("red3", "red1"), ("blue3", "blue1"), ("red3", "green1")])
+@pytest.mark.ci
 def test_a_numbered_connection_arrives_as_it_would_by_tunnel(family: int, client: str, server: str) -> None:
     packet, version = datagram(client, server, family), (4, 6)[family]
     source = packet.fields["udp_src"]

@@ -99,6 +99,7 @@ def nested(outer: Change):
 @both
 @pytest.mark.parametrize("endpoint", [A, B])
 @pytest.mark.parametrize("by", ["h1", "h2"])
+@pytest.mark.ci
 def test_each_gateway_host_routes_in_what_is_sent_to_the_router(
     by: str, endpoint: Inside, version: int
 ) -> None:
@@ -214,6 +215,7 @@ def test_a_router_is_the_next_hop_of_another_on_the_same_host() -> None:
 @both
 @pytest.mark.parametrize("next_hops", [(A,), (A, B)], ids=["one", "two"])
 @pytest.mark.parametrize("is_routed", [False, True])
+@pytest.mark.ci
 def test_a_prefix_behind_a_machine_has_egress(
     is_routed: bool, next_hops: tuple[Inside, ...], version: int
 ) -> None:
@@ -237,6 +239,7 @@ def test_a_source_without_a_route_does_not_leave_untranslated(version: int) -> N
 
 @both
 @pytest.mark.parametrize("outer", [router(), router("h2"), routing("h2")], ids=["own host", "snat", "routed"])
+@pytest.mark.ci
 def test_a_second_router_has_egress_while_the_first_has_a_route_back(outer: Change, version: int) -> None:
     own, client = address(D, version), of(version, CLIENT)
     asking = from_inside(D, tcp(own, 40000, client, 80))
@@ -259,6 +262,7 @@ def test_hosts_behind_a_second_router_and_its_gateway_hosts_watch_each_other() -
 
 
 @pytest.mark.parametrize("host", ["h1", "h2"])
+@pytest.mark.ci
 def test_incremental_compilation_follows_routes_and_gateways(host: str) -> None:
     outers = [with_routes(each, *BACK) for each in (router(), router("h2"), routing("h2", "h1"))]
     inner = second_router(host)

@@ -77,6 +77,7 @@ def _filtered(host: str) -> Iterator[Change]:
 
 
 @pytest.mark.parametrize("seed", range(sized(12)))
+@pytest.mark.ci
 def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int) -> None:
     chance = random.Random(f"long ways {seed}")
     world = chance.choice(GATEWAYS), chance.choice(BACKENDS), chance.choice((V6Egress.NAT66, V6Egress.ROUTED))

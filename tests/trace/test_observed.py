@@ -3,6 +3,7 @@
 import os
 import random
 
+import pytest
 from tests.support.tiers import sized
 from tests.trace.random_worlds.oracle import Oracle
 from tests.trace.random_worlds.tries import Flows, random_tries
@@ -37,6 +38,7 @@ class ObservedFlows(Flows):
         return SimulatedHost(view)
 
 
+@pytest.mark.ci
 def test_each_lost_packet_meets_one_counter_of_its_cause_and_no_fate_changes() -> None:
     for seed in range(WORLDS):
         world = random_world(seed)

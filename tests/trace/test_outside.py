@@ -378,6 +378,7 @@ def test_pings_of_the_hosts_address_are_answered_from_both_sides(version: int) -
 
 @both
 @pytest.mark.parametrize("fields", [{"nw_ttl": 1}, {"nw_ttl": 0}])
+@pytest.mark.ci
 def test_the_sender_outside_gets_an_error_when_the_ttl_expires(version: int, fields: dict[str, int]) -> None:
     client = of(version, CLIENT)
     for mac, at, number in (
@@ -520,6 +521,7 @@ def test_packet_from_outside_is_punted_when_it_does_not_fit_into_a_tunnel(versio
             assert end.packet.fields["eth_src"] == GATEWAY, "as it came, so that its sender gets the error"
 
 
+@pytest.mark.ci
 def test_flows_return_to_their_state_when_a_record_is_removed_and_added_again() -> None:
     records = (
         Uplinks,

@@ -88,6 +88,7 @@ def test_every_port_reaches_those_of_its_network_and_no_other(version: int) -> N
 
 
 @pytest.mark.parametrize("network", list(NETWORKS))
+@pytest.mark.ci
 def test_multicast_reaches_every_subscriber_once_wherever_it_is(network: str) -> None:
     for number in range(1, 5):
         source = PORTS[f"{network}{number}"]

@@ -59,6 +59,7 @@ def passes(rules, stage, remote, **values):
     return True
 
 
+@pytest.mark.ci
 def test_random_plugins_drop_what_their_rules_name_and_open_nothing():
     plain, chance, seen = switch(compile_all(world())), random.Random(1), set()
     for _ in range(25):

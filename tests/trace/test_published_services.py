@@ -78,6 +78,7 @@ def other_than(endpoint: Inside) -> Inside:
 
 @both
 @everywhere
+@pytest.mark.ci
 def test_its_backend_sees_the_client_and_answers_by_the_host_where_it_came_in(
     version: int, entry: str, endpoint: Inside
 ) -> None:
@@ -97,6 +98,7 @@ def test_its_backend_sees_the_client_and_answers_by_the_host_where_it_came_in(
 
 @both
 @everywhere
+@pytest.mark.ci
 def test_a_backend_that_drains_keeps_its_connections_and_gets_no_others(
     version: int, entry: str, endpoint: Inside
 ) -> None:
@@ -119,6 +121,7 @@ def test_a_backend_that_drains_keeps_its_connections_and_gets_no_others(
 @both
 @everywhere
 @pytest.mark.parametrize("is_draining", [False, True])
+@pytest.mark.ci
 def test_a_connection_stays_with_a_backend_that_gets_another_slot(version, entry, endpoint, is_draining):
     """Slots of backends that the store lacks are provisional."""
     hosts = hosts_with(backend(endpoint, 0))
@@ -141,6 +144,7 @@ def test_a_connection_gets_another_backend_when_the_highest_slot_is_gone(version
 @both
 @pytest.mark.parametrize("entry", ["h1", "h2"])
 @pytest.mark.parametrize("draining", [(), (A,), (A, B)])
+@pytest.mark.ci
 def test_a_client_gets_an_error_when_there_is_no_backend(
     version: int, entry: str, draining: tuple[Inside, ...]
 ) -> None:

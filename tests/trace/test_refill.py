@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 
+import pytest
 from tests.support.tiers import sized
 from tests.trace.declared import check
 from tests.trace.random_worlds.oracle import Oracle
@@ -32,6 +33,7 @@ def half_filled(site: SimulatedHost, chance: random.Random) -> Switch:
     return Switch([*flows, *SCAFFOLD], groups, (port for each in Transport for port in tunnels.all_of(each)))
 
 
+@pytest.mark.ci
 def test_a_half_filled_switch_sends_no_packet_another_way_and_answers_none_wrongly() -> None:
     seen = Counter[str]()
     for seed in range(sized(40)):

@@ -25,6 +25,7 @@ def ping(source: str, destination: str) -> Packet:
 @both
 @pytest.mark.parametrize("by", ["h1", "h2"])
 @pytest.mark.parametrize("is_routed", [True, False])
+@pytest.mark.ci
 def test_a_routers_external_address_answers_its_own_endpoints(is_routed: bool, by: str, version: int) -> None:
     hosts = world(routing(by) if is_routed else router(by))
     _, end = hosts.sent("h1", 1, from_inside(A, ping(address(A, version), of(version, OWN))))

@@ -34,6 +34,7 @@ def first(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> in
 
 
 @pytest.mark.parametrize("first", range(FIRST_SEED, FIRST_SEED + WORLDS, PORTION), indirect=True)
+@pytest.mark.ci
 def test_the_compiled_flows_do_what_the_oracle_says(first: int) -> None:
     for seed in range(first, first + PORTION):
         world = random_world(seed)
@@ -73,6 +74,7 @@ async def test_real_switches_with_these_flows_do_what_the_oracle_says(hosts: Rea
 
 
 @pytest.mark.parametrize("first", range(FIRST_SEED, FIRST_SEED + WORLDS, PORTION))
+@pytest.mark.ci
 def test_estimated_fates_agree_with_the_oracle(first: int) -> None:
     for seed in range(first, first + PORTION):
         world = random_world(seed)

@@ -14,7 +14,7 @@ _COMMIT = re.compile(r"[0-9a-f]{8,64}(-dirty)?")
 def commit(package: Path = _PACKAGE) -> str:
     """Return the abbreviated commit; "" if it is unknown, as in a copy of the source without git.
 
-    A wheel has it in a file (`packaging/hatch_build.py`). In a checkout it is git's HEAD.
+    A wheel has it in a file, which its build hook writes. In a checkout it is git's HEAD.
     """
     checkout = package.parent.parent
     try:

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from tests.support.unused import unused_among
 
 from plait import own_modules
@@ -40,6 +41,7 @@ print("used", VERSION, plait.second.VERSION)
 """
 
 
+@pytest.mark.ci
 def test_a_default_agent_imports_no_unused_feature(tmp_path: Path) -> None:
     modules = subprocess.check_output([sys.executable, "-c", DEFAULT_AGENT, tmp_path], text=True).split()
     assert "plait.docker.driver.plugin" in modules

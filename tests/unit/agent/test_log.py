@@ -76,6 +76,7 @@ def test_secrets_are_not_written(format: str) -> None:
 
 
 @given(st.text(), st.text())
+@pytest.mark.ci
 def test_log_event_stays_on_one_printable_line(event: str, value: str) -> None:
     line = text_line(None, "info", {"event": event, "level": "info", "value": value})
     assert line.isprintable()

@@ -136,6 +136,7 @@ def test_arbitrary_bytes_are_read_or_refused(data: bytes, has_header: bool) -> N
 
 @given(st.lists(st.dictionaries(st.text(max_size=5), st.none() | st.binary(max_size=20)), max_size=10))
 @settings(max_examples=sized(200), deadline=None)
+@pytest.mark.ci
 def test_a_journal_of_any_changes_is_read_back(batches: list[dict[str, bytes | None]]) -> None:
     wanted: dict[str, bytes] = {}
     journal = HEADER
@@ -239,6 +240,7 @@ while True:
 """
 
 
+@pytest.mark.ci
 def test_a_writer_that_is_killed_leaves_whole_batches(path: Path) -> None:
     for _ in range(3):
         with subprocess.Popen([sys.executable, "-c", WRITER, str(path)], stdout=subprocess.PIPE) as writer:

@@ -34,6 +34,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     return Scene()
 
 
+@pytest.mark.ci
 async def test_a_failed_part_runs_again_beside_the_others_and_stays_a_fault(scene: Scene) -> None:
     runs, other = [], AsyncMock(side_effect=asyncio.Event().wait)
 
@@ -58,6 +59,7 @@ async def test_the_driver_restarts_after_a_part_has_failed(scene: Scene, monkeyp
     assert scene.has_restarted.is_set()
 
 
+@pytest.mark.ci
 async def test_the_failure_of_an_observer_is_a_warning_that_ends_by_itself(scene: Scene, monkeypatch) -> None:
     monkeypatch.setattr(supervision, "RESTART_AFTER_S", 0)
     reports = asyncio.Queue()
@@ -76,6 +78,7 @@ async def test_the_exception_of_a_vital_part_ends_the_driver(scene: Scene) -> No
     assert raised.group_contains(KeyError, match="rule")
 
 
+@pytest.mark.ci
 async def test_a_part_whose_clean_up_fails_ends_with_the_driver(scene: Scene) -> None:
     async def fail_at_the_end() -> None:
         scene.has_restarted.set()

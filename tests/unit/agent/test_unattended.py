@@ -117,6 +117,7 @@ async def test_other_ends_of_hosts_pass_at_once(why: str) -> None:
 
 @pytest.mark.parametrize("is_kept_already", [False, True])
 @pytest.mark.parametrize("how", ["delete", "shut_out"])
+@pytest.mark.ci
 async def test_a_host_that_is_deleted_or_shut_out_is_withdrawn(how: str, is_kept_already: bool) -> None:
     async with scene() as it:
         await it.appears()

@@ -133,6 +133,7 @@ def listed(session: InMemory, capsys, line: str, **paging):
         *OF_THE_CLUSTER,
     ],
 )
+@pytest.mark.ci
 def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> None:
     """The second page, because it has to find its start."""
     costs = []
@@ -162,6 +163,7 @@ def test_a_page_reads_about_its_rows_however_long_the_list_is(capsys, line) -> N
         "project list --filter name=x-*",
     ],
 )
+@pytest.mark.ci
 def test_the_pages_of_a_list_have_each_of_its_rows_once(capsys, line) -> None:
     session, after, rows = filled(12), "", []
     while after is not None:

@@ -198,6 +198,7 @@ def test_texts_of_a_bundle_reach_no_terminal_as_they_are(world: Cli, made: Path)
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.ci
 def test_damage_gets_an_answer_or_one_line(world: Cli, made: Path, seed: int) -> None:
     chance, data, whole = random.Random(seed), made.read_bytes(), members(made)
     for turn in range(12):

@@ -372,6 +372,7 @@ def test_help_comes_without_loading_what_it_does_not_need() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.ci
 def test_an_interrupted_command_ends_in_one_line(plait, number: signal.Signals) -> None:
     plait.ok("host", "create", "h1")
     waiting = plait_process("status", "--wait", "60", is_in_background=number != signal.SIGINT)
@@ -413,6 +414,7 @@ def test_a_table_wider_than_its_terminal_loses_the_ends_of_its_widest_column() -
     assert table(rows, ("name", "flow"))[1].endswith("x" * 90)
 
 
+@pytest.mark.ci
 def test_a_reader_that_leaves_is_no_error(plait) -> None:
     plait.ok("network", "create", "web")
     plait.ok("port", "create", "p", "--network", "web", "--count", "2000")

@@ -86,6 +86,7 @@ def shop(world):
 
 
 @NAMES
+@pytest.mark.ci
 def test_questions_use_the_port_in_the_network_of_the_other_end(shop, api: str) -> None:
     for ends, sender, receiver in (
         (f"shop/web {api}:8000", "shop-web-1", API_IN_FRONT),
@@ -124,6 +125,7 @@ def test_an_id_means_one_port(shop) -> None:
 
 
 @NAMES
+@pytest.mark.ci
 def test_changes_apply_to_all_ports(shop, api: str) -> None:
     both = {API, API_IN_FRONT}
     assert having(shop, "container", API) == both
@@ -160,6 +162,7 @@ def test_changes_apply_to_all_ports(shop, api: str) -> None:
         ("floating create --network wan --name front", "floating assign front NAME"),
     ],
 )
+@pytest.mark.ci
 def test_a_ports_own_name_warns_when_it_opens_another_port(shop, tmp_path, before: str, line: str) -> None:
     for each in filter(None, ("group create vault", "group create admins", before)):
         ask(shop, each)

@@ -57,6 +57,7 @@ NAMED = "name: ${A}\n" + TWO
         ({"compose.yaml": NAMED, "live.env": "A=right\n", ".env": "A=wrong"}, [], ["live.env"]),
     ],
 )
+@pytest.mark.ci
 def test_compose_finds_the_moved_project_without_naming_files(files, named, env_files) -> None:
     write(files)
     folder = find_folder([*map(Path, named)], [*map(Path, env_files)], None, {})
@@ -67,6 +68,7 @@ def test_compose_finds_the_moved_project_without_naming_files(files, named, env_
 
 
 @pytest.mark.parametrize("seed", range(sized(30)))
+@pytest.mark.ci
 def test_a_host_runs_only_its_own_services_of_a_random_project(seed: int) -> None:
     random, names = Random(seed), ["db", "a.b", "no", "web-1"]
     needs = {name: random.sample(names[:at], random.randint(0, at)) for at, name in enumerate(names)}
@@ -111,6 +113,7 @@ def services_in(folder: str, *options: str) -> list[str]:
 
 
 @pytest.mark.parametrize("env", [b"# M\xfcller\nA=1", None], ids=["Latin-1", "a folder"])
+@pytest.mark.ci
 def test_a_plain_project_keeps_its_env_file_and_is_found_from_other_folders(env) -> None:
     write({"compose.yaml": TWO, "sub/file": ""})
     Path(".env").write_bytes(env) if env else Path(".env").mkdir()
@@ -130,6 +133,7 @@ def test_the_link_gives_way_to_the_user_s_own_override_file() -> None:
 
 @pytest.mark.parametrize("env_files", [[], [Path("../.env")]])
 @pytest.mark.parametrize("own", [{}, {"shop/compose.override.yaml": TWO}])
+@pytest.mark.ci
 def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypatch) -> None:
     write({"shop/compose.yaml": TWO, ".env": "A=1", **own})
     monkeypatch.chdir("shop")

@@ -90,6 +90,7 @@ def judge(plait, folder: Path, monkeypatch, files: dict[str, str], *options: str
 
 
 @pytest.mark.parametrize("case", PROJECTS)
+@pytest.mark.ci
 def test_the_printed_command_runs_the_same_project_on_plait(plait, tmp_path, monkeypatch, case: str) -> None:
     judge(plait, tmp_path, monkeypatch, PROJECTS[case])
 
@@ -111,6 +112,7 @@ def test_a_project_with_includes_is_moved_by_way_of_compose(plait, tmp_path, mon
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.ci
 def test_a_random_project_of_three_files_is_moved(plait, tmp_path, monkeypatch, seed: int) -> None:
     files = random_project(Random(seed))
     judge(plait, tmp_path, monkeypatch, files, *(f"--file={name}" for name in files if name != ".env"))

@@ -160,6 +160,7 @@ def test_states_of_ports_equal_those_of_port_list(world):
         world.put(Delete(keys.health("h1")))
 
 
+@pytest.mark.ci
 def test_events_lead_to_the_full_model_when_records_come_go_and_break_in_any_order(world):
     stored, chance = values(world), random.Random(1)
     model, current, followed = LiveCluster(0, {}), {}, {}
@@ -187,6 +188,7 @@ def test_a_status_makes_no_other_summary_anew(world):
 
 
 @pytest.mark.parametrize("form", ["table", "json"])
+@pytest.mark.ci
 def test_follow_prints_a_line_of_plain_text_for_each_change(world, form):
     port, reason = port_of(world, "web-2"), "\x1b[2J\x9b\nforged"
     status = PortStatus(port=port.id, host="h1", state=PortState.ERROR, sequence=port.sequence, reason=reason)

@@ -140,6 +140,7 @@ def records(plait: Cli) -> dict[type, list[dict]]:
     return {kind: sorted(each, key=str) for kind, each in found.items()}
 
 
+@pytest.mark.ci
 def test_an_export_reproduces_every_field_that_commands_can_set(
     plait: Cli, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -36,6 +36,7 @@ def conflicts(command: click.Command) -> Iterator[list[str]]:
             yield [one.opts[0], other.opts[0]]
 
 
+@pytest.mark.ci
 def test_two_values_for_one_setting_are_refused_unless_the_command_changes_no_object(capsys) -> None:
     lines = [(path, words) for path, command in ALL.items() for words in conflicts(command)]
     assert len(lines) > 500

@@ -33,6 +33,7 @@ def closed(shop):
     ("sender", "receiver"),
     [("api", "sql"), ("migrate", "sql"), ("sql", "migrate"), ("web", "api")],
 )
+@pytest.mark.ci
 def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, sender, receiver) -> None:
     question = f"why shop/{sender} shop/{receiver}"
     answer = ask(closed, f"{question}:5432")

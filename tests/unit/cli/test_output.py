@@ -77,6 +77,7 @@ READS = (
 )
 
 
+@pytest.mark.ci
 def test_answers_are_of_their_declared_types_and_alike_in_yaml(world) -> None:
     for line in (*WRITES, *READS):
         answer, command = world(*line.split(), "-o", "json").json, ALL[parsed(line.split())]
@@ -120,6 +121,7 @@ def test_wide_characters_take_two_columns() -> None:
 
 
 @pytest.mark.parametrize("form", FORMS)
+@pytest.mark.ci
 def test_no_control_character_reaches_the_terminal(world, terminal, tmp_path, form) -> None:
     (tmp_path / "data").write_text(CONTROLS)
     world.ok("metadata", "set", "a", "--user-data", str(tmp_path / "data"))
@@ -196,6 +198,7 @@ def test_yaml_quotes_an_id_that_version_1_2_reads_as_a_number() -> None:
     assert to_yaml({"id": "1234e567"}) == 'id: "1234e567"'
 
 
+@pytest.mark.ci
 def test_a_long_command_shows_its_progress_on_a_terminal_and_erases_it(world) -> None:
     ours, theirs = pty.openpty()
     words = ("port", "create", "n", "--network", "web", "--host", "h1", "--count", "2", "--wait")

@@ -41,6 +41,7 @@ def test_a_service_reaches_a_backend_and_its_answer_comes_as_the_service_s(world
 @pytest.mark.parametrize(
     ("sender", "target"), [("b", "shop"), ("c", "shop"), ("c", "fd00::4"), ("a", "store")]
 )
+@pytest.mark.ci
 def test_a_service_is_reached_from_a_backend_and_across_a_router(world, sender, target) -> None:
     world.ok("backend", "remove", "shop", "d")
     answer, _ = arrives(world, sender, target, "--tcp", "80")

@@ -160,6 +160,7 @@ def is_among(client: str, row) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(sized(4)))
+@pytest.mark.ci
 def test_who_agrees_with_why_in_random_worlds(world, seed) -> None:
     rng, seen = random.Random(seed), set()
     for line in (

@@ -251,6 +251,7 @@ def test_people_read_the_verdict_first(world) -> None:
         ("disconnect clients servers", ("--tcp", "443")),
     ],
 )
+@pytest.mark.ci
 def test_the_remedy_of_a_denial_is_a_command_that_lets_the_packet_pass(world, denying: str, kind) -> None:
     if denying:
         world.ok(*denying.split())

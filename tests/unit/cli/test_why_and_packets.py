@@ -137,6 +137,7 @@ def put_behind(plait, *, has_route_back: bool) -> None:
 
 
 @pytest.mark.parametrize("options", [(), ("--via-host", "h2"), ("--via-host", "h2", "--no-snat")])
+@pytest.mark.ci
 def test_a_router_behind_a_router_uses_its_gateway_when_that_has_a_route_back(world, options) -> None:
     set_gateway(world, *options)
     put_behind(world, has_route_back=False)

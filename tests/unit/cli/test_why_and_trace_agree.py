@@ -87,6 +87,7 @@ def chosen(answer) -> list[bool]:
 
 
 @pytest.mark.parametrize("seed", range(sized(8)))
+@pytest.mark.ci
 def test_why_and_trace_give_the_same_verdict(world, seed) -> None:
     rng = random.Random(seed)
     world.ok("floating", "create", "--network", "wan", "--name", "f", "--address", FLOATING)
@@ -109,6 +110,7 @@ def test_why_and_trace_give_the_same_verdict(world, seed) -> None:
 
 
 @pytest.mark.parametrize("backend", ADDRESSES)
+@pytest.mark.ci
 def test_why_and_trace_follow_a_backend_by_address(world, backend) -> None:
     by_address(world, backend)
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")

@@ -650,6 +650,7 @@ def test_services_in_a_large_network_cost_no_more_reads(world) -> None:
     ("client", "address"),
     [(CLIENT, "203.0.113.30"), ("203.0.113.9", "203.0.113.30"), (CLIENT6, "2001:db8::30")],
 )
+@pytest.mark.ci
 def test_an_endpoint_on_a_physical_network_is_reached_from_outside_as_its_rules_allow(
     world, client: str, address: str
 ) -> None:

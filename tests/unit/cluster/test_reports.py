@@ -27,6 +27,7 @@ async def until_copies(store: MemoryStore, wanted: dict[str, bytes]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.ci
 async def test_copies_equal_announcements_while_managers_come_and_go(seed: int) -> None:
     dice, store = random.Random(seed), MemoryStore()
     await store.commit([], [Put(keys.port("n", port), b"") for port in "pqr"])

@@ -115,6 +115,7 @@ async def test_only_an_endpoint_that_comes_during_its_removal_keeps_a_network(cl
     assert (late, list(await cluster.prefixes())) == ([], left)
 
 
+@pytest.mark.ci
 async def test_all_hosts_at_once_make_one_network_and_remove_it(cluster: Cluster) -> None:
     hosts = [cluster.host(f"h{number}") for number in range(8)]
     for _ in range(5):

@@ -24,6 +24,7 @@ def test_the_id_is_the_prefix_counted_among_equal_ones() -> None:
 
 
 @pytest.mark.parametrize(("version", "length"), [(4, 24), (6, 64)])
+@pytest.mark.ci
 def test_a_chosen_prefix_is_another_one_every_time(version: int, length: int) -> None:
     chance = random.Random(1)
     taken: set[str] = set()

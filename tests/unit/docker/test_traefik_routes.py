@@ -78,6 +78,7 @@ def test_a_wrong_label_is_named_with_its_remedy(label: str, message: str) -> Non
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.ci
 def test_damaged_labels_leave_valid_yaml_with_the_other_container_s_routes(seed: int) -> None:
     chance = random.Random(seed)
     for _ in range(60):

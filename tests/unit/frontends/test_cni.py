@@ -255,6 +255,7 @@ async def test_all_containers_of_a_host_fit_into_one_call(
     assert json.loads(calls[0]["config"]) == config
 
 
+@pytest.mark.ci
 async def test_an_endless_standard_input_is_refused(calls: list[dict[str, Any]], tmp_path: Path) -> None:
     with open("/dev/zero", "rb") as stdin:
         code, output = await _execute(tmp_path / "s", stdin)

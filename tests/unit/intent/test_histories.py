@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -124,6 +125,7 @@ def test_after_every_operation_the_store_adds_up(interleaving, history: list[Ope
 
 @settings(max_examples=sized(150), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
+@pytest.mark.ci
 def test_concurrent_users_leave_a_consistent_store(
     interleaving, histories: list[list[Operation]], seed: int
 ) -> None:

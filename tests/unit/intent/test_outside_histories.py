@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -145,6 +146,7 @@ async def it_adds_up(store: Store) -> None:
 
 @settings(max_examples=sized(150), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=40))
+@pytest.mark.ci
 def test_after_every_operation_the_store_adds_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
         store = interleaving(0)
@@ -158,6 +160,7 @@ def test_after_every_operation_the_store_adds_up(interleaving, history: list[Ope
 
 @settings(max_examples=sized(200), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
+@pytest.mark.ci
 def test_concurrent_users_of_outside_networks_leave_a_consistent_store(
     interleaving, users: list[list[Operation]], seed: int
 ) -> None:

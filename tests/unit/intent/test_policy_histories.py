@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -162,6 +163,7 @@ def histories(operations: st.SearchStrategy[Operation]) -> st.SearchStrategy[lis
 
 @settings(max_examples=sized(150), deadline=None)
 @given(histories(routing))
+@pytest.mark.ci
 def test_after_every_operation_routers_add_up(
     interleaving, routed_well, history: list[tuple[str, Operation]]
 ) -> None:
@@ -180,6 +182,7 @@ def test_after_every_operation_routers_add_up(
 
 @settings(max_examples=sized(150), deadline=None)
 @given(histories(policy))
+@pytest.mark.ci
 def test_after_every_operation_policies_add_up(interleaving, history: list[tuple[str, Operation]]) -> None:
     async def run() -> None:
         store = interleaving(0)
@@ -197,6 +200,7 @@ def test_after_every_operation_policies_add_up(interleaving, history: list[tuple
     st.lists(st.tuples(projects, st.lists(routing | policy, min_size=2, max_size=8)), min_size=2, max_size=5),
     st.integers(0, 2**32),
 )
+@pytest.mark.ci
 def test_concurrent_users_of_policies_and_routers_leave_a_consistent_store(
     interleaving, routed_well, users: list[tuple[str, list[Operation]]], seed: int
 ) -> None:

@@ -152,6 +152,7 @@ RIVALS: dict[str, tuple[Way, Way]] = {
 
 
 @pytest.mark.parametrize("rivals", RIVALS)
+@pytest.mark.ci
 async def test_two_that_exclude_each_other_never_both_win(interleaving, routed_well, rivals: str) -> None:
     for seed in range(sized(40)):
         store = interleaving(seed)

@@ -10,6 +10,7 @@ from plait.intent import Intent, PortSpec, audit
 from plait.store import keys
 
 
+@pytest.mark.ci
 async def test_many_creators_at_once_never_share_an_address(interleaving) -> None:
     store = interleaving(7)
     await Intent(store).networks.create("n", subnets=["10.0.0.0/24", "fd00::/64"])
@@ -131,6 +132,7 @@ def create_subnet(intent: Intent) -> Awaitable[object]:
     ],
     ids=lambda way: getattr(way, "__name__", ""),
 )
+@pytest.mark.ci
 async def test_two_that_exclude_each_other_never_both_win(interleaving, one: Way, other: Way) -> None:
     for seed in range(sized(80)):
         store = interleaving(seed)

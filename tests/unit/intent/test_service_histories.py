@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -114,6 +115,7 @@ async def everything_adds_up(store: Store) -> None:
 
 @settings(max_examples=sized(120), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=30))
+@pytest.mark.ci
 def test_after_every_operation_services_add_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
         store = interleaving(0)

@@ -24,6 +24,7 @@ POD = {"CNI_ARGS": "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web;K8S_
         (["node"], "inside a virtual machine on Plait, use --subports"),
     ],
 )
+@pytest.mark.ci
 def test_a_mistake_is_one_line(tmp_path, arguments, line):
     (tmp_path / "empty").touch()
     settings = {"PLAIT_STORE": f"sqlite://{tmp_path}/store", "PLAIT_SOCKET": f"{tmp_path}/none"}

@@ -74,6 +74,7 @@ def meaning(pods, policies):
 
 
 @pytest.mark.parametrize("first", range(0, sized(200, quick=12), 4))
+@pytest.mark.ci
 async def test_random_policies_mean_what_kubernetes_says_and_no_pod_has_half_a_policy(world, first):
     cluster = judge.World(["x", "y", "z"])
     world.apply(*(namespace(each, ns=each) for each in cluster.places))

@@ -77,6 +77,7 @@ async def harm(intent: Intent, before: Entities, open_before: set[tuple], text: 
     return "opens" if opened else "deletes" if deleted else "changes"
 
 
+@pytest.mark.ci
 async def test_the_output_names_all_that_a_damaged_file_deletes_or_opens() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:
@@ -97,6 +98,7 @@ async def test_the_output_names_all_that_a_damaged_file_deletes_or_opens() -> No
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.ci
 async def test_a_plan_without_pruning_reports_all_that_pruning_would_change(seed: int) -> None:
     intent, file = await project(world(seed)), world(seed)
     dice = Random(seed)

@@ -157,6 +157,7 @@ NONSENSE = (
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.ci
 async def test_a_damaged_file_is_applied_whole_or_refused_in_one_line(seed: int) -> None:
     dice, lines = Random(seed), yaml.safe_dump(world(seed)).splitlines()
     intent = await project(world(seed))

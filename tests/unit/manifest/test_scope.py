@@ -121,6 +121,7 @@ def tenants(count: int, edit: str, *, is_edited: bool) -> Document:
         ),
     ],
 )
+@pytest.mark.ci
 async def test_the_number_of_compared_records_grows_at_most_with_the_edit(
     edit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -197,6 +198,7 @@ async def judged(old: Document, new: Document, *, stride: int, orders: int) -> l
     return verdicts
 
 
+@pytest.mark.ci
 async def test_a_scope_has_a_disturbance_exactly_if_the_whole_project_has() -> None:
     verdicts = []
     for seed in SEEDS:
@@ -270,6 +272,7 @@ def policy(seed: int, *, variant: int) -> Document:
     }
 
 
+@pytest.mark.ci
 async def test_bounds_prove_no_commit_harmless_that_disturbs_a_connection() -> None:
     verdicts = []
     for seed in SEEDS:

@@ -244,6 +244,7 @@ SLOW = [pytest.param(each, marks=pytest.mark.slow) for each in (prune_all_and_re
 
 @pytest.mark.parametrize("check", [export_diff_and_apply, *SLOW])
 @pytest.mark.parametrize("story", STORIES)
+@pytest.mark.ci
 def test_manifests_work_after_each_command(
     plait: Cli,
     tmp_path: Path,

@@ -23,6 +23,7 @@ COSTLY_SEEDS = SEEDS[: sized(len(SEEDS))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.ci
 async def test_an_export_changes_nothing_and_reproduces_the_project(seed: int) -> None:
     intent = await project(world(seed))
     exported, before = await export(intent), await revision(intent)
@@ -38,6 +39,7 @@ async def test_an_export_changes_nothing_and_reproduces_the_project(seed: int) -
     SCHEMA.validate(world(seed))
 
 
+@pytest.mark.ci
 async def test_no_commit_opens_or_cuts_a_connection_that_stays(monkeypatch: pytest.MonkeyPatch) -> None:
     """Smaller commits make these small projects as hard as large ones."""
     in_several = 0
@@ -59,6 +61,7 @@ async def test_no_commit_opens_or_cuts_a_connection_that_stays(monkeypatch: pyte
 
 
 @pytest.mark.parametrize("seed", COSTLY_SEEDS)
+@pytest.mark.ci
 async def test_repeating_finishes_an_apply_that_loses_the_store_after_each_commit(seed: int) -> None:
     intent, later = await project(world(seed)), world(seed, variant=1, change=1.0)
     turns = count()

@@ -215,6 +215,7 @@ def choices(world: Topology, at: str, probe: IPv4Address) -> Iterator[tuple[int,
 
 @settings(max_examples=sized(400), deadline=None)
 @given(_worlds())
+@pytest.mark.ci
 def test_a_packet_leaves_where_walking_from_router_to_router_would_take_it(world: Topology) -> None:
     for id in ROUTERS:
         goes_round = False

@@ -125,6 +125,7 @@ def test_a_rule_against_sources_at_another_device_does_not_concern_the_mesh() ->
     assert rules_against(nft('iifname "eth0" ip saddr { 10.0.0.0/8, 100.64.0.0/10 } drop'), IN_MESH) == ""
 
 
+@pytest.mark.ci
 def test_any_listing_yields_its_own_lines_or_none() -> None:
     chance = random.Random(1)
     words = [

@@ -110,6 +110,7 @@ def test_the_page_of_flow_tables_has_every_table() -> None:
     assert rows == [(f"{table:d}", table.name.lower()) for table in Table]
 
 
+@pytest.mark.ci
 def test_pages_that_the_source_names_exist() -> None:
     folders = ("src", "tests", "scripts", "packaging", "bench", "examples", "openstack/tests")
     files = [ROOT / "Makefile", *(path for folder in folders for path in (ROOT / folder).rglob("*"))]
@@ -202,6 +203,7 @@ def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
     return command, []
 
 
+@pytest.mark.ci
 def test_the_source_names_only_files_that_exist() -> None:
     """A docstring or comment names a file by the end of its path."""
     code = [

@@ -7,6 +7,7 @@ from pathlib import Path
 from string import Formatter
 
 import msgspec
+import pytest
 
 from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
@@ -32,6 +33,7 @@ def test_codes_are_unique_and_causes_are_declared() -> None:
     assert {code for kind in kinds for code in kind.explained_by} <= codes
 
 
+@pytest.mark.ci
 def test_each_call_gives_the_values_of_its_templates() -> None:
     declared()
     fields: dict[str, list[set[str]]] = {}

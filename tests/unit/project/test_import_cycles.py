@@ -3,8 +3,10 @@
 from graphlib import TopologicalSorter
 
 import grimp
+import pytest
 
 
+@pytest.mark.ci
 def test_the_imports_have_no_cycle() -> None:
     graph = grimp.build_graph("plait", exclude_type_checking_imports=True, cache_dir=None)
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}

@@ -4,6 +4,7 @@ import re
 import shutil
 from pathlib import Path
 
+import pytest
 from tests.support.walks import follow_walk, run_on_copy
 from tests.unit.cli.conftest import Cli, plait  # noqa: F401 - a fixture
 from tests.unit.cli.living import say_up
@@ -35,6 +36,7 @@ print(*(each.path for each in RESOURCES if each.command == "blackhole"), end="")
 """
 
 
+@pytest.mark.ci
 def test_a_new_feature_takes_a_folder_and_two_lines(plait: Cli, tmp_path: Path) -> None:  # noqa: F811
     source = follow_walk("How to add a feature", STEPS, tmp_path)
     shutil.copytree(Path(__file__).with_name("blackholes"), source / "features/blackholes")

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 from tests.support.walks import follow_walk, run_on_copy
 
 STEPS = {
@@ -42,6 +43,7 @@ print(json.dumps(patch.values(patch.given({"port": "p"}, {"rack": "r3"}))))
 """
 
 
+@pytest.mark.ci
 def test_a_new_property_of_a_port_takes_three_files(tmp_path: Path) -> None:
     follow_walk("How to add a field", STEPS, tmp_path)
     (tmp_path / "port.yaml").write_text("ports: {p: {network: n, rack: r2}}")

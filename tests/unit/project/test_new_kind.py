@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 from tests.support.walks import follow_walk, run_on_copy
 
 TYPE = """
@@ -57,6 +58,7 @@ print(json.dumps(asyncio.run(main())))
 """
 
 
+@pytest.mark.ci
 def test_a_new_kind_of_record_is_audited_backed_up_and_read_by_hosts(tmp_path: Path) -> None:
     follow_walk("How to add a kind of record", STEPS, tmp_path)
 

@@ -44,6 +44,7 @@ def private_phrases(text: str) -> Iterator[str]:
         yield f"{found[0]!r}: write {list(TERMS.values())[(found.lastindex or 1) - 1]}"
 
 
+@pytest.mark.ci
 def test_source_and_manual_have_no_private_phrases() -> None:
     files = {path for pattern in (*SOURCES, *MANUAL) for path in ROOT.glob(pattern) if path.is_file()}
     assert len(files) > 500

@@ -78,6 +78,7 @@ def output_of(folder: Path, tests: str, *options: str) -> str:
     return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False).stdout
 
 
+@pytest.mark.ci
 def test_slow_tests_and_most_seeds_run_only_with_the_option(tmp_path: Path) -> None:
     assert "= 2 passed, 1 deselected" in output_of(tmp_path, SIZES)
     assert "= 11 passed" in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
@@ -87,12 +88,14 @@ def test_a_slow_test_runs_if_the_command_line_names_it(tmp_path: Path) -> None:
     assert "= 1 passed in" in output_of(tmp_path, SIZES, "test_some.py::test_long")
 
 
+@pytest.mark.ci
 def test_a_missing_program_fails_a_strict_run(tmp_path: Path) -> None:
     assert "= 4 skipped, 1 xfailed in" in output_of(tmp_path, SKIPS)
     assert "= 1 failed, 1 skipped, 1 xfailed, 2 errors in" in output_of(tmp_path, SKIPS, "--strict-skips")
     assert "= 1 error in" in output_of(tmp_path, "pytest.importorskip('absent')", "--strict-skips")
 
 
+@pytest.mark.ci
 def test_only_a_marked_test_is_retried_and_the_summary_lists_it(tmp_path: Path) -> None:
     output = output_of(tmp_path, RETRIES)
     assert " 1 failed, 1 passed, 1 rerun in " in output
@@ -101,5 +104,6 @@ def test_only_a_marked_test_is_retried_and_the_summary_lists_it(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("fixture", ["", "untidy"])
+@pytest.mark.ci
 def test_a_retry_hides_no_failure_of_a_shared_fixture(tmp_path: Path, fixture: str) -> None:
     assert " 1 passed, 1 error in " in output_of(tmp_path, FAULT_AT_THE_END.format(fixture=fixture))

@@ -4,6 +4,8 @@ import ast
 import tomllib
 from pathlib import Path
 
+import pytest
+
 SOURCE = Path(__file__).parents[3] / "src" / "plait"
 TABLE = Path(__file__).with_name("warnings.toml")
 _CALLS = ("log.warning(", "log.error(", "log.exception(", "log.critical(", "log.log(")
@@ -21,6 +23,7 @@ def logged() -> set[str]:
     return found
 
 
+@pytest.mark.ci
 def test_each_logged_warning_is_shown_in_the_verdict_or_is_harmless() -> None:
     judged = {event for reasons in tomllib.loads(TABLE.read_text()).values() for event in reasons}
     way_out = f"report it by a component or by engine.faults, or show that it is harmless; note it in {TABLE}"

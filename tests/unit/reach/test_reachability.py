@@ -157,6 +157,7 @@ class Reader:
 
 @pytest.mark.parametrize("rate", [2, 1000], ids=["busy store", "idle store"])
 @pytest.mark.parametrize("apart", [1, 10, 50])
+@pytest.mark.ci
 def test_no_host_is_withdrawn_when_probes_stop_between_two_parts_of_the_cluster(
     apart: int, rate: int
 ) -> None:

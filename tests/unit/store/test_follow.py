@@ -217,6 +217,7 @@ async def test_it_ends_when_the_store_is_closed(memory, followed) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.ci
 async def test_random_histories_with_outages_and_compaction_end_equal_to_the_store(seed: int) -> None:
     dice = random.Random(seed)
     memory = MemoryStore()

@@ -25,6 +25,7 @@ from plait.store.url import parse
         "nats://:token@a/network",
     ],
 )
+@pytest.mark.ci
 def test_ordinary_spellings_give_a_driver_without_connecting(url):
     assert isinstance(open_store(url), RemoteStore)
 

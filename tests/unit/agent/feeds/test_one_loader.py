@@ -39,6 +39,7 @@ async def both_views(store: Store, name: str) -> tuple[View, View]:
     return read, agent.view
 
 
+@pytest.mark.ci
 def test_a_command_loads_every_kind_of_record_as_the_agent_does(world: World) -> None:
     world.in_store(lambda store: store.commit((), [Put(keys.confined("h9"), encode(Confinement(host="h9")))]))
     read, followed = world.in_store(lambda store: both_views(store, "h1"))

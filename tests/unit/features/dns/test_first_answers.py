@@ -171,6 +171,7 @@ def test_without_an_inspection_docker_is_first_and_an_ambiguous_name_fails(
     assert shown(container.resolver.first.relayed(asked, response.to_wire(), 1)) == answer
 
 
+@pytest.mark.ci
 def test_no_query_of_a_busy_container_is_dropped_or_refused() -> None:
     container, query = Container(FRONT), dns.message.make_query("shop", "A").to_wire()
     ask = container.resolver.first.ask

@@ -437,6 +437,7 @@ def test_equal_questions_are_asked_once_and_each_gets_its_own_answer() -> None:
     world.assert_nothing_is_left()
 
 
+@pytest.mark.ci
 def test_one_client_that_asks_for_much_takes_nothing_from_another() -> None:
     world = World(dead=silent, good=says("10.0.0.1", after=3))
     refused = [world.ask(f"n{n}.example.", f"flood{n}", client=1) for n in range(1100)]
@@ -450,6 +451,7 @@ def test_one_client_that_asks_for_much_takes_nothing_from_another() -> None:
     assert world.ask("again.example.", "t", client=1) is None
 
 
+@pytest.mark.ci
 def test_more_questions_than_there_is_room_for_fail_at_once() -> None:
     world = World(dead=silent)
     answers = [world.ask(f"n{n}.example.", n, client=n) for n in range(forwarding.MAX_FLIGHTS + 10)]
@@ -509,6 +511,7 @@ def test_a_question_that_comes_back_before_the_loop_is_found_multiplies_nothing(
 
 
 @given(st.data())
+@pytest.mark.ci
 def test_every_client_gets_one_answer_for_any_behaviour_of_the_servers(data: st.DataObject) -> None:
     def behave(question: dns.message.Message, by_tcp: bool) -> list[tuple[float, bytes | None]]:
         after = st.floats(0, 5)

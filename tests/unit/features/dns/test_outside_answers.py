@@ -144,6 +144,7 @@ def test_a_ttl_is_cut_to_the_time_that_the_agent_keeps_an_address(host: Host) ->
     assert host.received == [f"{ADDRESS} 3600"]
 
 
+@pytest.mark.ci
 def test_an_answer_fails_when_the_agent_refuses_it_or_too_many_wait(host: Host) -> None:
     for number in range(MAX_HELD_OF_CLIENT + 1):
         host.ask(f"n{number}.example.com")

@@ -73,6 +73,7 @@ class Pair:
         one.stance = one.reply = None
 
 
+@pytest.mark.ci
 def test_packets_have_a_way_in_any_order_of_events_and_every_change_ends() -> None:
     for seed in range(200):
         random, pair = Random(seed), Pair()

@@ -53,6 +53,7 @@ def test_bad_arguments_are_refused_with_the_value(text: str, says: str) -> None:
 @given(
     st.lists(st.sampled_from(["", "0", "80", "65536", "db", "[", "::1", "٣", "\n", "/tcp", " "]), max_size=5)
 )
+@pytest.mark.ci
 def test_any_text_is_read_or_refused(parts: list[str]) -> None:
     with suppress(Invalid):
         spec = parse(":".join(parts))

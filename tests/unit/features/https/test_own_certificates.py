@@ -76,6 +76,7 @@ def test_only_a_lone_certificate_that_another_has_signed_lacks_its_issuer() -> N
 
 
 @pytest.mark.filterwarnings("ignore")
+@pytest.mark.ci
 def test_a_damaged_file_is_refused_or_gives_a_text_that_reads_the_same() -> None:
     chance = random.Random(1)
     for _ in range(2000):

@@ -67,6 +67,7 @@ def connections(count: int, zone: int, source: str, port: int, *, has_dnat: bool
         (nat_zone(1), "203.0.113.1", 20000, True, 64512),
     ],
 )
+@pytest.mark.ci
 def test_a_range_is_named_when_one_destination_takes_three_fifths_of_it(zone, source, port, has_dnat, size):
     below = connections(-(-size * 3 // 5) - 1, zone, source, port, has_dnat=has_dnat)
     elsewhere = connections(size // 2, zone, source, port, has_dnat=has_dnat, to=80)

@@ -100,6 +100,7 @@ def test_a_stream_for_people_prints_each_edge_once(traffic):
         ("drop free-1 db-1 tcp 5432 ingress db", "free-1 has no security group of its own"),
     ],
 )
+@pytest.mark.ci
 def test_the_commands_of_a_remedy_allow_the_flow_and_no_other_port(plait, traffic, sample, says):
     _, source, destination, _, port, *_ = sample.split()
     remedy = remedy_of(traffic, sample)

@@ -152,6 +152,7 @@ async def test_a_rule_that_can_not_be_is_refused(intent: Intent, refused, fields
     await refused(intent.rules.add("web", Direction.INGRESS, **fields), error, why)
 
 
+@pytest.mark.ci
 async def test_an_address_group_holds_ten_thousand_prefixes(
     intent: Intent, store: MemoryStore, refused
 ) -> None:

@@ -156,6 +156,7 @@ async def test_a_port_that_is_a_next_hop_may_go(intent: Intent, other: Intent) -
     assert [route.next_hops for route in (await intent.routers.get("edge")).routes] == [(port.ips[0],)]
 
 
+@pytest.mark.ci
 async def test_a_network_takes_many_routers_and_a_router_many_peers_within_one_commit(
     intent: Intent, refused
 ) -> None:
@@ -356,6 +357,7 @@ def widen_there(_: Intent, other: Intent) -> Awaitable[object]:
         ),
     ],
 )
+@pytest.mark.ci
 async def test_two_that_exclude_each_other_never_both_win(
     interleaving, routed_well, one: Way, another: Way
 ) -> None:

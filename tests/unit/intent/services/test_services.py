@@ -480,6 +480,7 @@ async def test_slower_request_for_a_name_is_refused(slow, fast) -> None:
     assert await audit(store) == []
 
 
+@pytest.mark.ci
 async def test_services_made_at_once_share_no_address(interleaving) -> None:
     store = interleaving(3)
     await Intent(store).networks.create("n", subnets=["10.0.0.0/24", "fd00::/64"])
