@@ -87,7 +87,7 @@ def on_server(scenario):
         with patch.object(EngineSocket, "listen", server.docker.listen):
             server.start_agent()
             try:
-                async with asyncio.timeout(600):
+                async with asyncio.timeout(120):
                     await scenario(server, **arguments)
             finally:
                 server.agent.kill()

@@ -63,3 +63,10 @@ def test_the_refusal_stands_if_the_copy_is_cut_short_anywhere(folder: Path) -> N
         (folder / FILE).write_bytes(whole[:length])
         with pytest.raises(ConfigError, match="unknown option 'brige'"):
             start(folder)
+
+
+def test_an_agent_that_an_operator_starts_keeps_no_options(folder: Path, monkeypatch) -> None:
+    monkeypatch.chdir(folder)
+    (folder / "plait.toml").write_text("brige = 1")
+    with pytest.raises(ConfigError, match="unknown option 'brige'"):
+        load_or_last_valid({}, file=None, environment={})

@@ -14,15 +14,20 @@ from tests.unit.cluster.confinement.scene import (
     SUBNETS,
     WEB,
     Change,
+    Removed,
     store_with,
     verdict,
     write,
 )
 
+from plait.cluster import options
+from plait.cluster.admission import joining
+from plait.cluster.admission.join_protocol import CommitOutcome, NoAnswer
 from plait.cluster.confinement.committing import Committer, report_key
-from plait.cluster.confinement.forwarding import ForwardingStore
+from plait.cluster.confinement.forwarding import ForwardingStore, for_member
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.etcd.key_ranges import is_own
+from plait.cluster.files import Files
 from plait.intent.errors import NotGranted
 from plait.model.codec import encode
 from plait.model.grants import Confinement
@@ -155,7 +160,7 @@ async def test_a_write_that_no_manager_can_make_for_the_host_stays_denied():
         Put(keys.admitted("h2"), b"{}"),
         Put(keys.cursor(SUBNETS[WEB].id), b"1", await store.grant(60)),
     ):
-        with pytest.raises(StoreDenied):
+        with pytest.raises(StoreDenied, match="permission denied"):
             await own.commit([], [put])
 
 
@@ -174,3 +179,38 @@ async def test_without_a_manager_a_host_writes_its_reports_and_after_its_release
         await own.commit([], CREATION)
     await write(store, MEMBER)
     assert isinstance(await own.commit([], CREATION), Committed)
+
+
+async def test_a_managers_answer_reaches_the_host_and_an_unanswered_commit_is_not_sent_again(
+    tmp_path, monkeypatch
+):
+    answers = [
+        CommitOutcome(revision=7),
+        CommitOutcome(failed=(0,)),
+        CommitOutcome(refusal=("no", "ask")),
+        None,
+    ]
+
+    async def ask_manager(files, address, question, kind):
+        if (answer := answers.pop(0) if question.changes else CommitOutcome()) is None:
+            raise NoAnswer("the connection has ended")
+        return answer
+
+    monkeypatch.setattr(joining, "ask_manager", ask_manager)
+    files, compare = Files(tmp_path), KeyAt(key_of(NEW), ABSENT)
+    url = options.store_url(files, ["127.0.0.11:7954", "127.0.0.12:7954"])
+    options.change(files, {"host": "h2", "store": url})
+    own = for_member(url, WithRoles(await store_with()))
+    assert await own.commit([compare], CREATION) == Committed(7)
+    assert await own.commit([compare], CREATION) == Conflict((compare,))
+    for error in (NotGranted, StoreUnavailable):
+        with pytest.raises(error):
+            await own.commit([compare], CREATION)
+
+
+async def test_a_check_sees_one_value_of_each_key_and_compares_that():
+    reading = Reading(store := await store_with())
+    first = await reading.value(key_of(DB))
+    await write(store, Removed(DB))
+    assert await reading.value(key_of(DB)) == first
+    assert isinstance(await store.commit(list(reading.compares.values()), []), Conflict)

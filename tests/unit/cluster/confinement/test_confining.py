@@ -10,6 +10,7 @@ from tests.unit.cluster.confinement.scene import (
     CONFINED,
     DB_GROUP,
     DOCKER,
+    GRANT,
     MEMBER,
     NEW,
     OWN,
@@ -178,3 +179,22 @@ async def test_only_a_confined_host_over_its_quota_loses_its_reports_and_its_rig
     for host, is_limited in (("m1", False), ("h2", is_over)):
         assert (await Reading(store).find(Admission, keys.admitted(host))).is_read_only == is_limited
         assert (keys.report(host, "0") not in await contents(store)) == is_limited
+
+
+async def test_confining_makes_no_right_of_a_placement_permanent():
+    service = ApplicationService(name="db", hosts=("h2",), networks=("web",), groups=("db",))
+    running = replace(OWN, name="shop-db-1", workload="shop/db", groups=(DB_GROUP.id, PERSONAL + OWN.id))
+    store = await store_with(
+        MEMBER, LIVE, Application(id="abababab", name="shop", services=(service,)), running, DOCKER
+    )
+    assert (await confining.confine(store, "h2", []))[0] == ()
+
+
+async def test_a_port_may_join_no_granted_service_of_another_project():
+    of_bank = Grant(project="bank", networks=("bank",), services=("api",))
+    service = replace(API, project="bank", network=BANK.id, addresses=())
+    store = await store_with(
+        replace(BANK, project="bank"), service, replace(CONFINED, grants=(GRANT, of_bank))
+    )
+    networks = (await confinement(store)).networks
+    assert (networks[WEB.id].services, networks[BANK.id].services) == ((), (API.id,))

@@ -10,6 +10,7 @@ from tests.unit.cluster.confinement.scene import (
     DB,
     GRANT,
     LABELS,
+    NEW,
     OWN,
     OWN_BACKEND,
     PEER,
@@ -28,8 +29,10 @@ from plait.model.policy import Protocol
 from plait.model.services import (
     Backend,
     BackendHealth,
+    Check,
     Declaration,
     DeclaredPublication,
+    HealthCheck,
     Readiness,
     ServicePort,
 )
@@ -232,3 +235,13 @@ async def test_a_host_removes_a_site_and_sets_its_options_only_if_the_site_is_it
         assert await verdict(shared, given=[API, shared]) == ACCEPTED
         assert "remove a site" in await verdict(Removed(shared), given=[API, shared])
         assert "options of site" in await verdict(shared.with_label(OWN.id, sticky), given=[API, shared])
+
+
+async def test_declarations_do_not_make_a_service_invalid():
+    labels = replace(LABELS, health=HealthCheck(check=Check.UDP))
+    invalid = replace(API, health=labels.health, declared=labels)
+    assert "invalid record" in await verdict(invalid, given=[API, replace(OWN_BACKEND, declared=labels)])
+
+
+async def test_a_port_and_its_backend_are_created_in_one_commit():
+    assert await verdict(NEW, replace(OWN_BACKEND, port=NEW.id, ips=NEW.ips), given=[API]) == ACCEPTED

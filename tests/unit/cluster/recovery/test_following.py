@@ -68,5 +68,7 @@ async def test_two_voters_of_one_etcd_only_agree_on_the_higher_term(machine, own
 
 async def test_a_listed_voter_that_has_begun_another_term_is_not_used(machine):
     await machine.become("h4")
+    machine.sees(Manager("m1"), Manager("h3"))
+    assert len(await of_term(machine.files, [[server("m1")], [server("h3")]], FIRST_TERM)) == 2
     machine.sees(Manager("m1"), Manager("h3", RECOVERED))
     assert await of_term(machine.files, [[server("m1")], [server("h3")]], FIRST_TERM) == [[server("m1")]]

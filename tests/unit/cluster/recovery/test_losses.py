@@ -9,18 +9,21 @@ from msgspec.structs import replace
 
 from plait.cluster.admission.join_protocol import AskAuthorities
 from plait.cluster.recovery import losses, rivals
-from plait.cluster.recovery.history import Fork, fork_records, forks_after, forks_in
+from plait.cluster.recovery.history import Fork, History, fork_records, forks_after, forks_in, lost_changes
 from plait.cluster.recovery.policy import differences, policy_of, ports_only_in
-from plait.cluster.recovery.standby import Copies
+from plait.cluster.recovery.standby import Copies, Copy, Origin
 from plait.cluster.recovery.standby_keeper import Keeper
+from plait.cluster.recovery.terms import term_in
 from plait.diagnose.problems import reported_problems
+from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent import Intent
 from plait.model.codec import encode
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.membership import Admission, Recovery
-from plait.model.policy import Direction, Group, Protocol
-from plait.model.services import Backend
+from plait.model.policy import CLOSED, PERSONAL, Direction, Group, Protocol
+from plait.model.services import Backend, BackendHealth, Declaration, Service
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, Delete, Put
@@ -197,3 +200,100 @@ async def test_beside_a_confined_host_only_a_missing_host_may_report_a_split(nam
     for search in (sender, receiver):
         await search.search(now=0)
     assert [problem.name for problem in await reported_problems(store)] == reported
+
+
+def history(term: int, *titles: str, forked: Fork | None = None) -> History:
+    return History(
+        f"store-{term}", term_in(of_term(term)), dict.fromkeys(titles, "1"), (forked,) if forked else ()
+    )
+
+
+FORK = Fork(term=2, store="store-1", revision=10, made_at=10, recovered_at=10, policy={"host h1": "1"})
+
+
+@pytest.mark.parametrize(("revision", "made_at", "is_lost"), [(9, 9, False), (11, 9, True), (9, 11, True)])
+def test_a_change_is_lost_if_its_revision_or_its_time_is_after_the_fork(revision, made_at, is_lost) -> None:
+    origin = Origin(revision=revision, made_at=made_at)
+    assert bool(lost_changes(history(1, "group db"), origin, history(2, forked=FORK))) == is_lost
+
+
+@pytest.mark.parametrize(("term", "forked"), [(1, None), (3, FORK)])
+def test_a_recovery_that_is_given_up_loses_only_its_operators_changes(term, forked) -> None:
+    ours = history(2, "group ours", forked=replace(FORK, lost={"h1": ()}))
+    theirs = history(term, "group theirs", "host h1", forked=forked)
+    assert list(map(str, lost_changes(ours, Origin(), theirs))) == ["group ours was created"]
+
+
+def test_an_operators_options_of_a_labelled_site_count_but_no_internal_group() -> None:
+    site = HttpRoute(id="r", name="example.com", service="s", is_declared=True)
+    internal = Group(id="a", name=CLOSED), Group(id=PERSONAL + "p", name=PERSONAL + "p")
+    plain = policy_of(records_of_all([site]))
+    assert policy_of(records_of_all([replace(site, containers=("p",)), *internal])) == plain
+    assert (
+        policy_of(records_of_all([replace(site, own_options=RouteOptions(allow=("192.0.2.0/24",)))])) != plain
+    )
+
+
+@pytest.mark.parametrize(
+    ("other", "is_rival"), [(of_term(2), True), (of_term(1), False), (of_term(2, "other"), False)]
+)
+async def test_only_another_term_of_this_cluster_is_reported_and_none_of_its_text(other, is_rival) -> None:
+    term = term_in(other)
+    term = replace(term, recovery=replace(term.recovery, lost=("forged",), confined="forged"))
+
+    async def fetch(addresses, greeting):
+        return dict.fromkeys(addresses, term)
+
+    search = rivals.RivalSearch(store := MemoryStore(), "h1", fetch)
+    search.records = of_term(1)
+    await search.search(now=0)
+    faults = await rivals.faults_without_store(term_in(of_term(1)), {H3.address: "h3"}, fetch)
+    assert len(problems := await reported_problems(store)) == len(faults) == is_rival
+    assert "forged" not in repr((problems, faults))
+
+
+async def test_a_split_ends_when_its_manager_has_joined_and_then_nothing_is_sent() -> None:
+    greeted = []
+
+    async def fetch(addresses, greeting):
+        greeted.extend(addresses)
+        return dict.fromkeys(addresses, term_in(of_term(2)))
+
+    search = rivals.RivalSearch(store := MemoryStore(), "h1", fetch)
+    search.records = of_term(1) | dict(
+        fork_records([replace(FORK, lost={"h3": (H3.address,), "h1": ("192.0.2.1",)})])
+    )
+    await search.search(now=0)
+    search.records[keys.health("h3")] = b"{}"
+    await search.search(now=0)
+    assert (greeted, list(await reported_problems(store))) == ([H3.address], [])
+
+
+@pytest.mark.parametrize(
+    ("store", "made_at", "terms"), [("store-2", 11, [3, 2]), ("store-0", 9, [3]), ("store-1", 11, [3])]
+)
+def test_a_recovery_inherits_only_the_forks_of_its_copys_ancestors(store, made_at, terms) -> None:
+    copy = Copy(store, {}, dict(fork_records([FORK])), Origin(made_at=made_at))
+    assert [fork.term for fork in forks_after(copy, term=3, lost={}, now=20)] == terms
+
+
+def test_the_reserved_ports_are_policy_and_the_records_of_agents_are_not() -> None:
+    docker = DockerNetwork(host="h1", id="d" * 64, network="n")
+    health = BackendHealth(service="s", port="p", host="h1", is_alive=True)
+    assert list(policy_of(records_of_all([docker, health]) | {keys.RESERVED_PORTS: b"{}"})) == [
+        "the reserved ports"
+    ]
+
+
+def test_a_labelled_service_counts_only_if_an_operator_has_published_it() -> None:
+    service = Service(
+        id="s", name="api", network="n", mac="02:00:00:00:00:01", declared=Declaration(ports=())
+    )
+    published = Publication(
+        id="x", name="x", network="e", protocol=Protocol.TCP, number=1, target_port=1, service="s"
+    )
+    plain = policy_of(records_of_all([service]))
+    assert policy_of(records_of_all([service, replace(published, name="label-x")])) == plain
+    assert list(differences(plain, policy_of(records_of_all([service, published])))) == [
+        "the settings of service api"
+    ]

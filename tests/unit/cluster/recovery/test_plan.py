@@ -136,3 +136,13 @@ async def test_a_named_file_brings_its_policy_but_no_revoked_host(machine, tmp_p
     chosen = choose_copy(machine.files, machine.copies, file)
     assert (chosen.records[rule], chosen.records.get(mesh)) == (named.records[rule], None)
     assert {member.host for member in members(chosen)} == {"m1", "m2", "h3"}
+
+
+@pytest.mark.parametrize(
+    "origin", [{}, {"source": "first", "revision": 99}, {"source": "first", "lost": ("m1",)}]
+)
+async def test_a_recovered_store_is_not_outdated_beside_a_copy_that_it_need_not_have(machine, origin):
+    await machine.become("m1")
+    machine.sees(Manager("m2", store=await store_of(replace(RECOVERED, **origin))))
+    with pytest.raises(MachineError, match="needs no recovery"):
+        await machine.decide()

@@ -14,10 +14,11 @@ from tests.unit.cluster.recovery.scene import (
     admission,
 )
 
-from plait.cluster import services
+from plait.cluster import options, services
 from plait.cluster.recovery.recovering import Recoverer, fill, unfinished_plan
 from plait.cluster.recovery.recovery_plan import Plan
 from plait.cluster.steps import carry_out
+from plait.intent import Intent, PortSpec
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Delete, Put
@@ -122,3 +123,19 @@ async def test_an_agent_that_could_also_reach_a_lost_manager_does_not_accept_the
     assert (
         "h4" in await names_below(await filled(await machine.decide()), keys.accepted.prefix())
     ) == accepts
+
+
+async def test_a_dead_manager_is_no_member_although_it_still_has_an_operators_port(machine):
+    store = await machine.become("m1")
+    await Intent(store).networks.create("web")
+    await Intent(store).ports.create(PortSpec(name="vm", network="web", host="m2"))
+    await machine.copy(store)
+    assert "m2" not in await names_below(await filled(await machine.decide()), keys.ADMITTED)
+
+
+async def test_a_recovering_member_keeps_its_stage_of_encryption(machine, monkeypatch):
+    monkeypatch.setattr(services, "missing", lambda packages: [])
+    await machine.become("h3")
+    options.change(machine.files, {"encryption": "wireguard"})
+    await recover(machine, await machine.decide())
+    assert machine.files.read().encryption == "wireguard"

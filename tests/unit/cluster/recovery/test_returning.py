@@ -17,6 +17,7 @@ from tests.unit.cluster.recovery.scene import (
 
 from plait.cluster import services
 from plait.cluster.admission.join_protocol import NoAnswer, NotAdmitted
+from plait.cluster.pki import certificates
 from plait.cluster.recovery import returning
 from plait.cluster.recovery.history import fork_records, forks_after
 from plait.intent import Intent
@@ -24,6 +25,7 @@ from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.model.docker import DockerNetwork
 from plait.store import keys
 from plait.store.api import Put, StoreUnavailable
+from plait.store.memory import MemoryStore
 
 
 async def join(machine: Machine, manager: Manager, command=returning.return_to, **flags) -> list[str]:
@@ -77,16 +79,16 @@ async def test_a_silent_manager_is_an_error_unless_the_host_has_its_ca(machine):
         await join(machine, Manager("m1", authority=NEW_CA))
 
 
-@pytest.mark.parametrize("copy", ["outdated", "missing", "newer than etcd"])
+@pytest.mark.parametrize("copy", ["outdated", "missing", "newer than etcd", "of an emptied etcd"])
 async def test_a_manager_reports_its_last_changes_and_keeps_its_data(machine, copy):
     store = await machine.become("m1")
     other = await recovered(machine, "m2")
     await Intent(store).groups.create("late")
     if copy == "missing":
         machine.copies.current.unlink()
-    elif copy == "newer than etcd":
+    elif copy != "outdated":
         await machine.copy(store)
-        store = await store_of(FIRST_TERM)
+        store = await store_of(FIRST_TERM) if copy == "newer than etcd" else MemoryStore()
     machine.sees(Manager("m1", store=store), other)
     assert "would lose: group late was created" in (await join(machine, other, returning.preview))[0]
     assert machine.files.is_manager
@@ -109,6 +111,7 @@ async def test_a_manager_keeps_its_etcd_within_its_store_unless_it_was_removed(m
     machine.sees(dataclasses.replace(other))
     await join(machine, other)
     assert machine.files.is_manager == stays
+    assert certificates.common_name(machine.files.host.certificate.read_bytes()) == "host:m1"
 
 
 async def test_a_return_that_is_interrupted_before_etcd_stops_is_repeated(machine):
@@ -140,3 +143,21 @@ async def test_a_repeated_return_records_the_docker_networks_that_the_first_coul
     manager.store = store
     await join(machine, manager)
     assert await docker_networks(store, "h3") == [docker]
+
+
+async def test_a_return_leaves_a_docker_network_alone_that_the_store_has(machine):
+    store = await machine.become("h3")
+    network = await Intent(store).networks.create("web")
+    await write_docker(store, docker := DockerNetwork(host="h3", id="d" * 64, network=network.id))
+    await machine.copy(store)
+    machine.sees(manager := Manager("m1", store=store))
+    assert await join(machine, manager) == []
+    assert await docker_networks(store, "h3") == [docker]
+
+
+async def test_a_preview_without_a_copy_does_not_claim_that_nothing_is_lost(machine):
+    await machine.become("h3")
+    machine.sees(manager := await recovered(machine, "m1"))
+    assert await join(machine, manager, returning.preview) == ["would lose no policy"]
+    machine.copies.current.unlink()
+    assert "has no standby copy" in (await join(machine, manager, returning.preview))[0]

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import msgspec
 import pytest
+from tests.histories.test_stores import rush
 
 from plait.cluster.recovery import standby, standby_keeper
 from plait.cluster.recovery.standby import Copies
@@ -57,6 +58,7 @@ async def test_a_copy_follows_changes_and_is_also_a_plain_dump(copies) -> None:
         await store.commit([], [Put(RULE, b"new")])
         await outcomes.get()
     assert not standby.is_copied(keys.standby("h2"))
+    assert standby.is_copied(keys.admitted("h2"))
     assert standby.read(copies.current).membership == {keys.admitted("h2"): b"{}"}
     assert dump_file.decode(copies.current.read_bytes(), "") == ("one", {RULE: b"new"})
     assert copies.current.stat().st_mode & 0o777 == 0o600
@@ -104,3 +106,20 @@ async def test_a_copy_and_a_dump_are_read_after_powershell_has_written_them(copi
     copies.current.write_text(copies.current.read_text(), encoding=encoding, newline="\r\n")
     assert standby.read(copies.current) == copy
     assert dump_file.decode(copies.current.read_bytes(), "dump").records == copy.records
+
+
+def test_a_store_at_rest_is_not_copied_again(copies, monkeypatch) -> None:
+    async def without_thread(work, *arguments):
+        return work(*arguments)
+
+    async def scenario() -> None:
+        async with keeping(store := await store_with("one"), copies) as outcomes:
+            await outcomes.get()
+            await store.commit([], [Put(keys.health("h3"), b"{}"), Put(keys.standby("h3"), b"")])
+            await asyncio.sleep(30)
+            assert outcomes.empty()
+
+    # Virtual time would pass while a thread works.
+    monkeypatch.setattr(asyncio, "to_thread", without_thread)
+    monkeypatch.setattr(standby_keeper, "to_its_end", without_thread)
+    rush(scenario())
