@@ -4,6 +4,9 @@
     from the switch                   masquerade, by whichever route the host has
     back into the switch              SNAT to the gateway from loopback, to PROXY from the host's endpoints
 
+The kernel takes the first translation that any chain makes. So the first two come behind the priorities of
+iptables, and the operator's NAT wins. The third comes ahead, because security groups rely on its addresses.
+
 No rule names a routed subnet, so only a container with published ports changes the table.
 
 Docker's chain accepts everything of the link (`firewalls.py`), so this table does the dropping.
@@ -106,17 +109,18 @@ class Ruleset:
     resolved_bridges: tuple[str, ...] | None = None
 
     def chains(self) -> list[str]:
-        """Return the chains of the table."""
+        """Return the chains of the table. A chain keeps its priority, so a new one needs a new name."""
         dnat = *self._routed_ports(), "fib daddr type local jump published", *self._docker_dns()
         return [
             chain("published", self._published()),
             chain("unrelated", self.guard.rules()),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
             chain(
-                "prerouting", ("ip daddr 127.0.0.0/8 return", *dnat), hook=_hook("nat", "prerouting", -105)
+                "dnat_arriving", ("ip daddr 127.0.0.0/8 return", *dnat), hook=_hook("nat", "prerouting", -95)
             ),
-            chain("output", ("ip6 daddr ::1 return", *dnat), hook=_hook("nat", "output", -105)),
+            chain("dnat_local", ("ip6 daddr ::1 return", *dnat), hook=_hook("nat", "output", -95)),
             chain("postrouting", self._sources(), hook=_hook("nat", "postrouting", 95)),
+            chain("snat_leaving", [f"{_IN} masquerade"], hook=_hook("nat", "postrouting", 105)),
             chain("egress", self._egress(), hook=_hook("filter", "prerouting", -150)),
             chain("forward", self._forward(), hook=_hook("filter", "forward", -5)),
         ]
@@ -206,7 +210,6 @@ class Ruleset:
         yield f"{loopback} snat ip to {GATEWAY[4]}"
         for version in self.exits:
             yield f"{_OUT} {_IN} meta nfproto ipv{version} snat {_IP[version]} to {PROXY[version]}"
-        yield f"{_IN} masquerade"
         yield f"{_OUT} meta iif 0 {_WITH_PORTS} th sport >= {FIRST_CHECK_PORT} snat to :{_OWN_PORTS}"
 
     def _egress(self) -> Iterator[str]:
