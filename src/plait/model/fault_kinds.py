@@ -258,7 +258,7 @@ RULE_ONLY_FOR_BRIDGES = _warning(
     "rule-only-for-bridges", _MISSES + "which is on no bridge of Docker's", "add the same rule for {prefix}"
 )
 _HAS_RULE = "this host's firewall has '{rule}' ({tool}, table {table}), "
-_ADD_RULE = "run '{commands}', and add that to the saved rules"
+_ADD_RULE = "{command_or_advice}"
 FIREWALL_DROPS_EGRESS = _warning(
     "firewall-drops-egress",
     _HAS_RULE + "which keeps endpoints from the outside",

@@ -12,7 +12,7 @@ SUBNET = "10.200.1.0/24"
 
 def closing(*rules: str) -> list[str]:
     lines = ["*filter", ":DOCKER-USER - [0:0]", ":deny - [0:0]", ":unused - [0:0]", *rules, "COMMIT"]
-    return closing_rules(of_iptables("iptables", "\n".join(lines)))
+    return closing_rules(of_iptables("iptables", "\n".join(lines)), SUBNET)
 
 
 @pytest.mark.parametrize(

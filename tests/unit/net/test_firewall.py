@@ -116,7 +116,7 @@ def test_a_rule_that_drops_by_source_is_overridden_ahead_of_it_although_the_host
     assert rules_against(tables, IN_MESH) == TAILSCALE
     needs = {Opening(device="wg-0a1b2c3d"): [IN_MESH], Opening("udp", 7952): [Packet("udp", 7952, "eth0")]}
     assert list(commands(blocks(tables, needs))) == [
-        "iptables -I INPUT -i wg-0a1b2c3d -j ACCEPT",
+        "iptables -I ts-input 2 -i wg-0a1b2c3d -j ACCEPT",
         "ufw allow in 7952/udp comment Plait",
     ]
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from plait.agent.host_uplink.desired import HostPort
+from plait.agent.host_uplink.missed_rules import ContainerSubnet, missed_rule
 from plait.model.faults import Fault
 from plait.model.host_uplink import EVERY_ADDRESS
 from plait.net.firewall import closures, docker_user, legacy
@@ -17,33 +18,41 @@ _MOST_FAULTS = 8
 class HostFirewall:
     """The firewall as it was last read. Calls block, and raise `UNUSABLE` of `uplink.py`.
 
-    `closing_rules`: those of DOCKER-USER. `bridges`: Docker's, which may have any name.
+    `bridges`: Docker's, which may have any name. `judge` may run beside `open`, in another thread.
     """
 
     def __init__(self) -> None:
-        self.closing_rules: list[str] = []
         self.bridges = frozenset[str]()
         self.faults: list[Fault] = []
         self._tables: list[Table] = []
-        self._legacy: list[bytes] = []
+        self._legacy: legacy.Snapshot | None = None
+        self._judged: list[Table] = []
+        """The tables for which the following results hold."""
         self._probes: list[Packet] | None = None
         self._of_egress: list[Fault] = []
+        self._missed: dict[ContainerSubnet, Fault | None] = {}
 
     def has_legacy_changed(self) -> bool:
         """Return whether iptables-legacy has changed since `open`. This does not block."""
-        return legacy.outline() != self._legacy
+        return self._legacy is None or self._legacy.is_outdated()
 
     def open(self) -> None:
         """Read the firewall, and put Plait's rules in their places."""
-        self._legacy, self._probes = legacy.outline(), None
+        self._legacy = legacy.Snapshot()
         self._tables = firewalls.open_all()
-        self.closing_rules = docker_user.closing_rules(self._tables)
         self.bridges = docker_user.bridges(self._tables)
 
-    def judge(self, ports: Sequence[HostPort]) -> None:
+    def judge(self, ports: Sequence[HostPort], subnets: Sequence[ContainerSubnet] = ()) -> None:
         """Update `faults`. This starts no process."""
+        tables = self._tables
+        if tables is not self._judged:
+            self._judged, self._probes, self._missed = tables, None, {}
         if (probes := firewalls.egress_probes()) != self._probes:
-            self._probes, self._of_egress = probes, list(closures.of_egress(self._tables, probes))
+            self._probes, self._of_egress = probes, list(closures.of_egress(tables, probes))
+        self._missed = {
+            subnet: self._missed[subnet] if subnet in self._missed else missed_rule(tables, subnet)
+            for subnet in subnets
+        }
         devices = {EVERY_ADDRESS[version]: name for version, name in link.internet_devices().items()}
         published = [
             Published(
@@ -52,9 +61,5 @@ class HostFirewall:
             for port in ports
             if port.is_translated and not port.listener.address.startswith("127.")
         ]
-        found = (
-            *closures.unreadable(self._tables),
-            *self._of_egress,
-            *closures.of_ports(self._tables, published),
-        )
-        self.faults = list(dict.fromkeys(found))[:_MOST_FAULTS]
+        found = *closures.unreadable(tables), *self._of_egress, *closures.of_ports(tables, published)
+        self.faults = [*filter(None, self._missed.values()), *list(dict.fromkeys(found))[:_MOST_FAULTS]]

@@ -1,6 +1,7 @@
 """The warnings about rules in DOCKER-USER that miss this host's containers. Pure."""
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from plait.model import fault_kinds
 from plait.model.docker import GATEWAY_BRIDGE, is_of_docker
@@ -10,33 +11,51 @@ from plait.model.faults import Fault
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.routed_subnets import on_uplink
 from plait.model.view.view import View
-from plait.net.firewall.docker_user import missing_translated, only_for_bridges
+from plait.net.firewall.docker_user import closing_rules, missing_translated, only_for_bridges
+from plait.net.firewall.listing import Table
 
 _LONGEST_RULE = 300
 
 
-def missed_rules(view: View, rules: Sequence[str]) -> Iterator[Fault]:
-    """Yield a warning for each subnet of Docker's containers that one of the closing rules misses."""
-    for subnet in on_uplink(view) if rules else ():
+class ContainerSubnet(NamedTuple):
+    """A subnet with containers of Docker's. `hidden_ports`: their own, which the switch's NAT replaces."""
+
+    network: str
+    prefix: str
+    is_routed: bool = True
+    should_be_routed: bool = True
+    hidden_ports: frozenset[int] = frozenset()
+
+
+def container_subnets(view: View) -> Iterator[ContainerSubnet]:
+    """Yield the subnets whose containers leave by the host uplink."""
+    for subnet in on_uplink(view):
         network, ports = view.get(Network, subnet.network), view.members("ports of network", subnet.network)
         if network is None or network.is_internal or not any(map(_leaves_by_plait, ports.values())):
             continue
-        kind, missed = fault_kinds.RULE_ONLY_FOR_BRIDGES, list(only_for_bridges(rules, subnet.prefix))
-        if view.get(RoutedSubnet, subnet.id) is None:
-            published = (publication for publication in view.all(Publication) if publication.port in ports)
-            hidden = {
-                publication.target_port
-                for publication in published
-                if publication.target_port != publication.number
-            }
-            missed += missing_translated(rules, subnet.prefix, hidden)
-            is_wanted = network.is_host_routed
-            kind = fault_kinds.RULE_MISSES_OVERLAPPING if is_wanted else fault_kinds.RULE_MISSES_TRANSLATED
-        if missed:
-            more = f" (and {count} more)" if (count := len(set(missed)) - 1) else ""
-            yield kind(
-                rule=f"'{missed[0][:_LONGEST_RULE]}'{more}", network=network.name, prefix=subnet.prefix
-            )
+        if view.get(RoutedSubnet, subnet.id) is not None:
+            yield ContainerSubnet(network.name, subnet.prefix)
+            continue
+        hidden = frozenset(
+            publication.target_port
+            for publication in view.all(Publication)
+            if publication.port in ports and publication.target_port != publication.number
+        )
+        yield ContainerSubnet(network.name, subnet.prefix, False, network.is_host_routed, hidden)
+
+
+def missed_rule(tables: Sequence[Table], subnet: ContainerSubnet) -> Fault | None:
+    """Return a warning if a rule that closes containers misses a subnet."""
+    rules = closing_rules(tables, subnet.prefix)
+    kind, missed = fault_kinds.RULE_ONLY_FOR_BRIDGES, list(only_for_bridges(rules, subnet.prefix))
+    if not subnet.is_routed:
+        missed += missing_translated(rules, subnet.prefix, subnet.hidden_ports)
+        is_wanted = subnet.should_be_routed
+        kind = fault_kinds.RULE_MISSES_OVERLAPPING if is_wanted else fault_kinds.RULE_MISSES_TRANSLATED
+    if not missed:
+        return None
+    more = f" (and {count} more)" if (count := len(set(missed)) - 1) else ""
+    return kind(rule=f"'{missed[0][:_LONGEST_RULE]}'{more}", network=subnet.network, prefix=subnet.prefix)
 
 
 def _leaves_by_plait(port: object) -> bool:

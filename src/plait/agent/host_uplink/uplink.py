@@ -7,6 +7,7 @@ Rule 1: nothing is removed before the view is complete, or when the agent stops.
 Rule 2: a host of a cluster without the host uplink is not touched.
 Rule 3: a firewall that can't be opened delays a container, but does not stop it: at boot, Docker tries once.
 Rule 4: only a change of published ports, of bridges or of a firewall starts a process.
+Rule 5: only the status needs the verdicts on the firewall, so they follow changes, in a task of their own.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from plait.agent.engine import Engine
 from plait.agent.host_uplink.desired import DesiredUplink, desired
 from plait.agent.host_uplink.firewall import HostFirewall
 from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
-from plait.agent.host_uplink.missed_rules import missed_rules
+from plait.agent.host_uplink.missed_rules import container_subnets
 from plait.agent.host_uplink.ports import HeldPorts
 from plait.agent.options.config import Config
 from plait.agent.part import DevicePart, Turn
@@ -43,7 +44,7 @@ from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
 from plait.net.vswitch.connection import Vswitch
-from plait.tasks import notices, until_tick_s, wait_at_most
+from plait.tasks import notices, until_one_ends, until_tick_s, wait_at_most
 
 log = structlog.get_logger("plait.uplink")
 
@@ -51,6 +52,8 @@ CHECK_S = 2.0
 """The polling interval for iptables-legacy, forwarding, the process that holds ports, and refused ports."""
 QUIET_S = 0.2
 """The shortest time between two passes that notices cause: a busy engine changes links all the time."""
+VERDICT_AFTER_S = 0.5
+"""The changes of one container's start share a verdict on the firewall."""
 IN_FORCE_WITHIN_S = 15.0
 
 _MESH_REMEDY = "move the mesh to another port with option mesh_port, or choose another port"
@@ -131,7 +134,7 @@ class HostUplink(DevicePart):
         self._unrouted: tuple[str, ...] = ()
         self._forwarding: dict[int, str] = {}
         self._firewall = HostFirewall()
-        self._is_judged = False
+        self._needs_verdict = asyncio.Event()
         self._foreign = nftables.ForeignChanges()
         self._wake = asyncio.Event()
         self._progress = asyncio.Event()
@@ -221,6 +224,7 @@ class HostUplink(DevicePart):
         kinds = _RELEVANT_KINDS if self._is_linked or self._fault else ("network",)
         if any(key.kind in kinds for key in dirty):
             self._wake.set()
+            self._needs_verdict.set()
 
     # -- the work
 
@@ -233,7 +237,7 @@ class HostUplink(DevicePart):
             if self._is_userspace is not None and self._desired() is not None:
                 of_links, of_rules = partial(self._read_notices, "link"), partial(self._read_notices, "rules")
                 with notices({link.subscribe: of_links, nftables.subscribe: of_rules}):
-                    await self._reconcile()
+                    await until_one_ends(self._reconcile(), self._judge_firewall())
             if self._is_userspace is not None and self._is_linked is not False:
                 await self._remove()
 
@@ -311,11 +315,21 @@ class HostUplink(DevicePart):
             if self._firewall.bridges != self._kernel.named_bridges:
                 self._kernel.named_bridges = self._firewall.bridges
                 self._suspects.add("table")
-        # Only the status needs the verdict on new ports, so it waits for a pause in the starts.
-        self._is_judged &= not is_changed
-        if is_reread or (before == wanted and not self._is_judged):
-            await to_its_end(partial(self._firewall.judge, self._ports.held))
-            self._is_judged = True
+        if is_changed or is_reread:
+            self._needs_verdict.set()
+
+    async def _judge_firewall(self) -> None:
+        """Report what the operator's rules block or miss, after each change."""
+        while True:
+            await self._needs_verdict.wait()
+            await asyncio.sleep(VERDICT_AFTER_S)
+            self._needs_verdict.clear()
+            view = self._engine.view
+            undecided = {subnet.prefix for subnet in set(candidates(view)) - self._settled}
+            subnets = [subnet for subnet in container_subnets(view) if subnet.prefix not in undecided]
+            with suppress(*UNUSABLE):  # The link is gone. `_reconcile` restores it, and asks again.
+                await to_its_end(partial(self._firewall.judge, self._ports.held, subnets))
+            self._engine.faults.set("firewall", *self._firewall.faults)
 
     async def _wait_for_change(self, applied: DesiredUplink, *, after_notices: bool) -> DesiredUplink | None:
         """Return the desired state when it has changed, when a notice has come, or within `CHECK_S`."""
@@ -323,9 +337,7 @@ class HostUplink(DevicePart):
         pause_s = CHECK_S if self._fault else QUIET_S if after_notices else 0
 
         def left_s() -> float:
-            return (
-                began + (pause_s if self._suspects else check_s if self._is_judged else QUIET_S) - monotonic()
-            )
+            return began + (pause_s if self._suspects else check_s) - monotonic()
 
         while True:
             await wait_at_most(self._wake, left_s())
@@ -377,9 +389,8 @@ class HostUplink(DevicePart):
             self._engine.faults.set_state("host uplink", state)
             if self._fault or self._ports.refused:
                 log.warning("host uplink is not as desired, trying again", reason=state)
-        if wanted is None or self._settled == set(candidates(view)):
-            self._engine.faults.set("missed rules", *missed_rules(view, self._firewall.closing_rules))
-        self._engine.faults.set("firewall", *(() if wanted is None else self._firewall.faults))
+        if wanted is None:
+            self._engine.faults.set("firewall")
         addresses = ((), ()) if wanted is None else (self._kernel.addresses, self._kernel.link_local)
         if addresses != (self._addresses, self._link_local):
             self._addresses, self._link_local = addresses

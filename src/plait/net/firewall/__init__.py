@@ -3,6 +3,7 @@
 listing        the chains of iptables and nftables, read from their tools
 legacy         detects changes of iptables-legacy
 matches        one rule: its conditions for a packet, and its verdict (pure)
+address_lists  the few rules of a long chain that may concern a packet (pure)
 rules          the rules of a chain that may decide about a packet (pure)
 
 These pure modules draw the conclusions:

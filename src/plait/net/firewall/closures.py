@@ -12,10 +12,10 @@ from typing import NamedTuple
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.host_uplink import DEVICE, Listener, version_of
-from plait.net.firewall.forward_rules import behind_docker, without_kept
+from plait.net.firewall.forward_rules import behind_docker, later_refusal, without_kept
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet
-from plait.net.firewall.rules import Decision, Drop, decisions, estimate
+from plait.net.firewall.rules import Decision, Drop, decisions, estimate, insertion
 
 _LONGEST_RULE = 200
 TRANSLATED = frozenset({"new", "original", "dnat"})
@@ -59,8 +59,8 @@ def of_egress(tables: Iterable[Table], probes: Sequence[Packet]) -> Iterator[Fau
                 is_open = estimate(decisions(table, base, packet)).verdict == ACCEPT
                 kind = fault_kinds.FIREWALL_WILL_DROP_EGRESS if is_open else fault_kinds.FIREWALL_DROPS_EGRESS
                 kind = fault_kinds.FIREWALL_UNJUDGED if refusal.verdict == UNKNOWN else kind
-                commands = "; ".join(_admit_egress(table, base, refusal))
-                yield kind(**_named(table, refusal), traffic="egress", commands=commands)
+                remedy = _admit_egress(reloaded, reloaded.chains[base.name], refusal)
+                yield kind(**_named(table, refusal), traffic="egress", command_or_advice=remedy)
                 break
 
 
@@ -87,7 +87,7 @@ def of_ports(tables: Iterable[Table], ports: Sequence[Published]) -> Iterator[Fa
                 yield kind(
                     **_named(table, refusal),
                     traffic=f"published port {numbers}/{first.listener.protocol}",
-                    commands=_admit_ports(table, base, refusal, (first, last)),
+                    command_or_advice=_admit_ports(table, base, refusal, (first, last)),
                 )
 
 
@@ -125,14 +125,16 @@ def _named(table: Table, refusal: Decision) -> dict[str, str]:
     return {"rule": refusal.rule[:_LONGEST_RULE], "tool": table.tool, "table": table.name}
 
 
-def _admit_egress(table: Table, base: Chain, refusal: Decision) -> Iterator[str]:
+def _admit_egress(table: Table, base: Chain, refusal: Decision) -> str:
     """The rules differ from Plait's own, which the agent would move."""
     if table.is_firewalld:
-        yield f"firewall-cmd --zone=trusted --change-interface={DEVICE}"
-        return
+        return _run(f"firewall-cmd --zone=trusted --change-interface={DEVICE}")
+    commands = []
     for nft, flag, direction in (("iifname", "-i", "original"), ("oifname", "-o", "reply")):
         of_iptables = f"{flag} {DEVICE} -m conntrack --ctdir {direction.upper()}"
-        yield _insertion(table, base, refusal, (f"{nft} {DEVICE} ct direction {direction}", of_iptables))
+        commands.append(_accepting(table, refusal, (f"{nft} {DEVICE} ct direction {direction}", of_iptables)))
+    later = later_refusal(table, base, refusal, Packet(device=DEVICE, version=None))
+    return _run("; ".join(commands)) if later is None else _exempt(f"the device {DEVICE}", later)
 
 
 def _admit_ports(table: Table, base: Chain, refusal: Decision, ends: tuple[Published, Published]) -> str:
@@ -140,22 +142,28 @@ def _admit_ports(table: Table, base: Chain, refusal: Decision, ends: tuple[Publi
     protocol, numbers = first.listener.protocol, (first.listener.number, last.listener.number)
     if table.is_firewalld:
         to = f"port={_range(*numbers, '-')}:proto={protocol}:toport={_range(first.number, last.number, '-')}"
-        return f"firewall-cmd --add-forward-port={to}:toaddr={first.address}"
-    if Drop(table, base, refusal.chain, refusal.rule).is_ufw:
+        return _run(f"firewall-cmd --add-forward-port={to}:toaddr={first.address}")
+    if Drop(table, base, refusal).is_ufw:
         inside = _range(first.number, last.number, ":")
-        return f"ufw route allow out on {DEVICE} to any port {inside} proto {protocol}"
+        command = f"ufw route allow out on {DEVICE} to any port {inside} proto {protocol}"
+        return f"run '{command}', which opens every published port that leads to a port {inside}"
+    if later := later_refusal(table, base, refusal, replace(first.packet(), device=None, source=None)):
+        return _exempt("the port", later)
     of_nft = f"oifname {DEVICE} meta l4proto {protocol} ct original proto-dst {_range(*numbers, '-')}"
     of_iptables = f"-o {DEVICE} -p {protocol} -m conntrack --ctorigdstport {_range(*numbers, ':')}"
-    return _insertion(table, base, refusal, (of_nft, of_iptables))
+    return _run(_accepting(table, refusal, (of_nft, of_iptables)))
 
 
-def _insertion(table: Table, base: Chain, refusal: Decision, matches: tuple[str, str]) -> str:
+def _accepting(table: Table, refusal: Decision, matches: tuple[str, str]) -> str:
     """Return the command that accepts right ahead of a refusal, so that the earlier rules still decide."""
-    is_policy = refusal.number == len(base.rules)
-    if table.tool == NFT:
-        where = f"rule {table.name} {shlex.quote(base.name)}"
-        verb = f"add {where}" if is_policy else f"insert {where} position {base.handles[refusal.number]}"
-        return f"nft {verb} {matches[0]} accept"
-    tool = table.tool if table.name == "filter" else f"{table.tool} -t {table.name}"
-    verb = f"-A {base.name}" if is_policy else f"-I {base.name} {refusal.number + 1}"
-    return f"{tool} {verb} {matches[1]} -j ACCEPT"
+    rule = f"{matches[0]} accept" if table.tool == NFT else f"{matches[1]} -j ACCEPT"
+    return f"{shlex.join(insertion(table, refusal))} {rule}"
+
+
+def _run(commands: str) -> str:
+    return f"run '{commands}', and add that to the saved rules"
+
+
+def _exempt(traffic: str, later: str) -> str:
+    reason = f"a rule ahead of it would also override '{later[:_LONGEST_RULE]}'"
+    return f"exempt {traffic} in that rule, because {reason}"

@@ -10,22 +10,32 @@ from ipaddress import ip_network
 
 from plait.model.host_uplink import DEVICE
 from plait.model.topology import Span, span
-from plait.net.firewall.listing import Table
+from plait.net.firewall.listing import Chain, Table
+from plait.net.firewall.matches import Packet
 
 CHAIN = "DOCKER-USER"
-_FIRST_POOLS = span("172.18.0.0/15")
+_FIRST_POOLS = "172.18.0.0/15"
 """The subnets of Docker's first two networks. A rule for both is meant for all containers."""
 _INTO_BRIDGE = re.compile(r"-A \S+ -o ([\w.-]+) -j DOCKER|filter-forward-in__([\w.-]+)")
 """Docker's rule for a bridge in iptables, or its chain in nftables."""
 _QUOTED = re.compile(r'"(\\.|[^"\\])*"')
 
 
-def closing_rules(tables: Iterable[Table]) -> list[str]:
-    """Return the rules of the chain, and of the chains that it jumps to, that may drop a packet."""
+def closing_rules(tables: Iterable[Table], prefix: str) -> list[str]:
+    """Return the rules of the chain, and of the chains that it jumps to, that may drop a packet.
+
+    Of an address list, these are its ends, and the rules for `prefix` or for Docker's subnets.
+    """
+    packets = [Packet(source=address, destination=address) for address in (None, prefix, _FIRST_POOLS)]
+
+    def rules_of(chain: Chain) -> list[str]:
+        numbers = {number for packet in packets for number, _ in chain.index.candidates(packet)}
+        return [chain.rules[number] for number in sorted(numbers)]
+
     found = []
     for table in (each for each in tables if CHAIN in each.chains):
         reached = [CHAIN]
-        for rule in (rule for name in reached for rule in table.chains[name].rules):
+        for rule in (rule for name in reached for rule in rules_of(table.chains[name])):
             for target in _values(rule, "-[jg]"):
                 if target in table.chains and target not in reached:
                     reached.append(target)
@@ -60,7 +70,7 @@ def only_for_bridges(rules: Sequence[str], prefix: str) -> Iterator[str]:
     ):
         return
     for rule in rules:
-        is_for_pools = any(each.covers(_FIRST_POOLS) for each in _prefixes(rule))
+        is_for_pools = any(each.covers(span(_FIRST_POOLS)) for each in _prefixes(rule))
         if is_for_pools or not {"br-+", "br+"}.isdisjoint(_values(rule, "-[io]")):
             yield rule
 

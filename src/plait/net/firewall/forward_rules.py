@@ -21,10 +21,11 @@ from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, targets
-from plait.net.firewall.rules import Decision, decisions, estimate
+from plait.net.firewall.rules import Decision, decisions, estimate, jumps, place_ahead
 
 _HTTPS = 443
 _ISOLATION = "DOCKER-ISOLATION-STAGE-1"
+_OF_DOCKER = re.compile(r"DOCKER(-(BRIDGE|CT|FORWARD|INGRESS|INTERNAL|ISOLATION(-STAGE-[12])?))?")
 _ANY = Packet(version=None, states=None)
 _GENERAL = re.compile(r"(meta l4proto|ip protocol|-p|ct state|--(ct)?state|(meta )?pkttype|(-m )?limit) ")
 """The conditions of a chain's last refusals, such as a reset for TCP, which single out no traffic."""
@@ -97,16 +98,19 @@ def egress(source: str, device: str | None) -> tuple[Packet, Packet]:
 
 def behind_docker(table: Table, base: Chain) -> int | None:
     """Return the place behind Docker's jumps; None if Docker does not manage the chain."""
-    jumps = [
-        at for at, rule in enumerate(base.rules) if any(name.startswith("DOCKER") for name in targets(rule))
-    ]
-    if not jumps:
+    of_docker = [at for at, target in jumps(base) if target.startswith("DOCKER")]
+    if not of_docker:
         # Before version 28, a Docker without a bridge sets its policy and makes its chains, but no jump yet.
         idle = table.chains.get(_ISOLATION)
         is_idle = idle is not None and idle.rules == [f"-A {_ISOLATION} -j RETURN"]
         return 0 if is_idle and base.name == "FORWARD" else None
     default = decisions(without_docker(table), base, _ANY)[-1]
-    return max((at + 1 for at in jumps if at < default.number), default=None)
+    return max((at + 1 for at in of_docker if at < default.number), default=None)
+
+
+def is_dockers(chain: str) -> bool:
+    """Whether Docker writes all rules of a chain of iptables."""
+    return bool(_OF_DOCKER.fullmatch(chain))
 
 
 def without_docker(table: Table) -> Table:
@@ -118,6 +122,20 @@ def without_docker(table: Table) -> Table:
 def without_kept(table: Table) -> Table:
     """Return the table as the next reload will leave it, with all rules at their places."""
     return _blanked(table, [place for place, own in _own_rules(table, table.chains) if own in _KEPT])
+
+
+def later_refusal(table: Table, base: Chain, refusal: Decision, packet: Packet) -> str | None:
+    """Return another rule against such packets, which a rule ahead of a refusal would override, too."""
+    chain, position = place_ahead(table, refusal)
+    if position[-1] == len(chain.rules):
+        return None
+    rest = _blanked(table, [Place(chain.name, position[-1])])
+    end = behind_docker(table, base) or len(base.rules)
+    for later in decisions(rest, rest.chains[base.name], packet):
+        is_behind = later.position > position and later.number < end and not is_dockers(later.chain.name)
+        if is_behind and later.verdict == DROP and later.conditions and not _is_general(later):
+            return later.rule
+    return None
 
 
 def edit(table: Table, base: Chain, probes: Sequence[Packet]) -> Edit:
@@ -160,7 +178,7 @@ def _place(table: Table, chain: Chain, probes: Sequence[Packet]) -> Place | None
         return Place(chain.name, min(behind, default.number))
     # One jump leads to the operator's refusals and to the default. A chain that another hook shares is left.
     name, *_ = targets(chain.rules[default.number])
-    callers = sum(name in targets(rule) for each in table.chains.values() for rule in each.rules)
+    callers = sum(target == name for each in table.chains.values() for _, target in jumps(each))
     return _place(table, table.chains[name], probes) if callers == 1 and "/" not in name else None
 
 
@@ -187,7 +205,7 @@ def _towards(
     for at, own in present:
         low, high = sorted((at.number, place.number))
         between = Chain(chain.name, rules=chain.rules[low:high])
-        is_free = not any(map(targets, between.rules)) and all(
+        is_free = not any(jumps(between)) and all(
             each.verdict == ACCEPT for each in decisions(table, between, _ANY)
         )
         if own in wanted and at.chain == place.chain and is_free:
@@ -199,8 +217,10 @@ def _towards(
 def _reached(table: Table, base: Chain) -> list[str]:
     """Return the chain and those that it leads to, but not Docker's: DOCKER-USER is the operator's alone."""
     names, chains = [base.name], without_docker(table).chains
-    for rule in (rule for name in names for rule in table.chains[name].rules):
-        names += (name for name in targets(rule) if name in chains and name not in names)
+    for name in names:
+        names += (
+            target for _, target in jumps(table.chains[name]) if target in chains and target not in names
+        )
     return names
 
 

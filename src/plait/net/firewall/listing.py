@@ -5,9 +5,11 @@ import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Literal
 
+from plait.net.firewall.address_lists import RuleIndex
 from plait.net.namespaces import NamespaceUnusable, output
 
 NFT = "nft"
@@ -21,7 +23,7 @@ _UNTYPED = re.compile(r"0x([0-9a-f]{1,8}) \[invalid type\]")
 _OWN = re.compile(r"\w+ plait[-_]")
 
 
-@dataclass(slots=True)
+@dataclass
 class Chain:
     """`hook`: input, output, ...; "" if only jumps lead to it. `default_drop`: the line of a policy drop.
 
@@ -33,6 +35,11 @@ class Chain:
     default_drop: str = ""
     rules: list[str] = field(default_factory=list)
     handles: list[str] = field(default_factory=list)
+
+    @cached_property
+    def index(self) -> RuleIndex:
+        """Its rules by their addresses. They must not change afterwards."""
+        return RuleIndex(self.rules)
 
 
 @dataclass(slots=True)

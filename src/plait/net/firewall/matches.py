@@ -50,10 +50,14 @@ class Packet:
 
 
 class Condition(NamedTuple):
-    """An open condition. `is_likely`: its rule names the packet's port, so it is meant for that packet."""
+    """An open condition. `is_likely`: it is a rate limit, or its rule is meant for the packet's port.
+
+    `is_selective`: it may hold for only a few clients, as a set of sources or an exceeded limit does.
+    """
 
     text: str
     is_likely: bool = False
+    is_selective: bool = False
 
 
 class Outcome(NamedTuple):
@@ -73,13 +77,18 @@ def outcomes(rule: str, packet: Packet) -> Iterator[Outcome]:
         )
         if len(results) == len(matches):
             names_port = any(result and match.is_for_port for match, result in results)
-            still_open = (Condition(match.text, names_port) for match, result in results if result is None)
+            still_open = (match.condition(names_port) for match, result in results if result is None)
             yield Outcome(verdict, target, frozenset(still_open), names_port)
 
 
 def targets(rule: str) -> list[str]:
     """Return the chains that a rule may continue with."""
     return [target for _, target, _ in _parse(rule) if target]
+
+
+def without_comments(rule: str) -> str:
+    """Return a rule without its comment and its prefix for the log, which may have any text."""
+    return _COMMENT.sub("", rule) if "comment" in rule or "prefix" in rule else rule
 
 
 # -- conditions
@@ -157,6 +166,15 @@ _PATTERNS = [
 _OF_PROTOCOL = re.compile(r"(?<!\S)(tcp|udp|icmp|icmpv6|sctp|esp) (?:[ds]port|flags|type|spi)\b")
 _OF_VERSION = re.compile(r"(?<!\S)ip(6?) \w")
 
+_OF_SOURCE = re.compile(r"-s |ip6? saddr ")
+_OF_MOST_CLIENTS = re.compile(
+    r"-m set ! --match-set \S+ src|-m iprange ! --src-range \S+|--tcp-flags \S+ SYN|tcp flags syn( / \S+)?"
+)
+_WITHIN_LIMIT = re.compile(
+    r"-m \w*limit --(limit|\w+-upto) \S+( --\w*limit-\S+( \w\S*)?)*"
+    r"|limit rate [0-9]\S*( burst \d+ \w+)?|ct count \d+"
+)
+
 
 class _Match(NamedTuple):
     text: str
@@ -167,6 +185,14 @@ class _Match(NamedTuple):
     @property
     def is_for_port(self) -> bool:
         return self.test in (_is_port, _is_original_port) and not self.differs
+
+    def condition(self, names_port: bool) -> Condition:
+        """Return the match as an open condition of a rule."""
+        if self.test is None:
+            is_selective = not _OF_MOST_CLIENTS.fullmatch(self.text)
+        else:
+            is_selective = not self.differs and ("@" in self.text or bool(_OF_SOURCE.match(self.text)))
+        return Condition(self.text, names_port or bool(_WITHIN_LIMIT.fullmatch(self.text)), is_selective)
 
     def holds(self, packet: Packet) -> bool | None:
         if self.test is None:
@@ -210,7 +236,7 @@ _UNLISTED = ("queue", "nfqueue", "xt")
 @lru_cache(maxsize=4096)
 def _parse(rule: str) -> tuple[tuple[str, str, tuple[_Match, ...]], ...]:
     """Return each verdict of a rule, with its target and its conditions."""
-    text = _NO_CONDITION.sub("", _COMMENT.sub("", rule))
+    text = _NO_CONDITION.sub("", without_comments(rule))
     branches = [text]
     if vmap := _MAP.search(text):
         # A named map has an unknown verdict for unknown keys.

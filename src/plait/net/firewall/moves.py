@@ -14,11 +14,10 @@ from typing import NamedTuple
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
 from plait.net.firewall.closures import TRANSLATED
-from plait.net.firewall.docker_user import CHAIN
-from plait.net.firewall.forward_rules import behind_docker, egress, without_docker
+from plait.net.firewall.forward_rules import behind_docker, egress, is_dockers
 from plait.net.firewall.listing import Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, Packet, Unnamed
-from plait.net.firewall.rules import Conditions, Decision, decisions, estimate, first
+from plait.net.firewall.rules import Conditions, Decision, decisions, estimate, first, likeliest
 
 _OF_PLAIT = re.compile(rf'(-[io]|[io]ifname) "?{DEVICE}|.*{re.escape(LINK_LOCAL_V4)}')
 """The conditions that no other machine meets: Plait's link as the other end, and its resolver."""
@@ -123,7 +122,9 @@ def closes_only_proxy(tables: Sequence[Table], packet: Packet) -> str | None:
         return None
 
     def refusals(hook: str, sent: Packet) -> Iterator[str]:
-        likely = (estimate(decisions(table, base, sent)) for table in own for base in table.at(hook))
+        # A ban counts where it would be lost, but does not replace a rule that closes the port.
+        choose = likeliest if hook == "input" else estimate
+        likely = (choose(decisions(table, base, sent)) for table in own for base in table.at(hook))
         return (each.rule for each in likely if each.verdict != ACCEPT)
 
     if any(refusals("forward", replace(packet, departure=DEVICE, states=TRANSLATED))):
@@ -134,11 +135,11 @@ def closes_only_proxy(tables: Sequence[Table], packet: Packet) -> str | None:
 def _of_operator(table: Table, base: Chain, packet: Packet) -> list[Decision]:
     """Return the operator's decisions. In Docker's chain, Docker and Plait accept their own behind them."""
     if (end := behind_docker(table, base)) is not None:
-        own = {name: chain for name, chain in table.chains.items() if name == CHAIN}
-        table = replace(table, chains=without_docker(table).chains | own)
+        own = {name: chain for name, chain in table.chains.items() if not is_dockers(name)}
+        table = replace(table, chains=own)
         base = Chain(base.name, rules=base.rules[:end])
     possible = decisions(table, base, packet)
-    return [each for each in possible if not any(_OF_PLAIT.match(text) for text, _ in each.conditions)]
+    return [each for each in possible if not any(_OF_PLAIT.match(text) for text, *_ in each.conditions)]
 
 
 def _compare(before: Sequence[Decision], after: Sequence[Decision]) -> Difference | None:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from plait.net.firewall.listing import NFT, Table
 from plait.net.firewall.matches import Packet
-from plait.net.firewall.rules import Drop, drops
+from plait.net.firewall.rules import Drop, drops, insertion
 
 Command = tuple[str, ...]
 
@@ -82,9 +82,9 @@ def blocks(tables: Sequence[Table], needs: Needs) -> list[Block]:
     found: dict[object, Block] = {}
     for opening, packets in needs.items():
         for drop in (each for packet in packets for each in drops(tables, packet)):
-            found.setdefault(
-                (opening, drop.table.tool, drop.table.name, drop.base.name), Block(opening, drop)
-            )
+            key = opening, drop.table.tool, drop.table.name, drop.base.name
+            if key not in found or drop.decision.position < found[key].drop.decision.position:
+                found[key] = Block(opening, drop)
     return list(found.values())
 
 
@@ -119,12 +119,11 @@ def by_firewalld(opening: Opening, zone: str | None) -> list[Change]:
 
 
 def _by_iptables(opening: Opening, drop: Drop) -> Command:
-    table = () if drop.table.name == "filter" else ("-t", drop.table.name)
     if opening.device:
         match: Command = "-o" if drop.is_outgoing else "-i", opening.device
     else:
         match = "-p", opening.protocol, *(("--dport", opening.ports(":")) if opening.port else ())
-    return drop.table.tool, *table, "-I", drop.base.name, *match, "-j", "ACCEPT"
+    return *insertion(drop.table, drop.decision), *match, "-j", "ACCEPT"
 
 
 def _by_nft(opening: Opening, drop: Drop) -> Command:
@@ -134,4 +133,4 @@ def _by_nft(opening: Opening, drop: Drop) -> Command:
         match = opening.protocol, "dport", opening.ports("-")
     else:
         match = "meta", "l4proto", opening.protocol
-    return NFT, "insert", "rule", *drop.table.name.split(), drop.base.name, *match, "accept"
+    return *insertion(drop.table, drop.decision), *match, "accept"

@@ -8,8 +8,19 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple
 
-from plait.net.firewall.listing import Chain, Table
-from plait.net.firewall.matches import ACCEPT, DROP, GOTO, JUMP, RETURN, UNKNOWN, Condition, Packet, outcomes
+from plait.net.firewall.listing import NFT, Chain, Table
+from plait.net.firewall.matches import (
+    ACCEPT,
+    DROP,
+    GOTO,
+    JUMP,
+    RETURN,
+    UNKNOWN,
+    Condition,
+    Packet,
+    outcomes,
+    targets,
+)
 
 _OUTGOING = {"prerouting": False, "input": False, "output": True, "postrouting": True}
 _DEEPEST = 16
@@ -24,6 +35,7 @@ class Decision(NamedTuple):
     """A `rule` of a `chain` gives the `verdict`, if all `conditions` hold, and no set in `unless` does.
 
     `position`: the numbers of the jumps to the rule, and the rule's own. The policy is behind all rules.
+    `callers`: the chains of these jumps.
     """
 
     verdict: str
@@ -33,6 +45,7 @@ class Decision(NamedTuple):
     conditions: Conditions = frozenset()
     unless: tuple[Conditions, ...] = ()
     names_port: bool = False
+    callers: tuple[Chain, ...] = ()
 
     def applies(self, assumed: Set[Condition] = frozenset()) -> bool:
         """Return whether it applies if exactly these open conditions hold."""
@@ -56,14 +69,15 @@ def decisions(table: Table, base: Chain, packet: Packet) -> list[Decision]:
     def walk(chain: Chain, via: Decision) -> bool:
         """Add a chain's decisions; return whether the packet may come back from it."""
         unless, may_return = via.unless, False
-        for number, rule in enumerate(chain.rules):
-            position = *via.position, number
+        callers = (*via.callers, via.chain) if via.position else ()
+        for number, of_list in chain.index.candidates(packet):
+            rule, position = chain.rules[number], (*via.position, number)
             if len(via.position) > _DEEPEST or next(steps, None) is None:
-                found.append(Decision(UNKNOWN, chain, rule, position))
+                found.append(Decision(UNKNOWN, chain, rule, position, callers=callers))
                 return False
             for verdict, target, conditions, names_port in outcomes(rule, packet):
-                path = via.conditions | conditions
-                here = Decision(verdict, chain, rule, position, path, unless, via.names_port or names_port)
+                path, is_for_port = via.conditions | conditions | of_list, via.names_port or names_port
+                here = Decision(verdict, chain, rule, position, path, unless, is_for_port, callers)
                 goes_on = verdict == RETURN
                 if verdict in (JUMP, GOTO):
                     goes_on = target not in table.chains or walk(table.chains[target], here)
@@ -74,7 +88,7 @@ def decisions(table: Table, base: Chain, packet: Packet) -> list[Decision]:
                 may_return |= goes_on
                 if not conditions:
                     return may_return
-                unless += (conditions,) if goes_on else ()
+                unless += (conditions | of_list,) if goes_on else ()
         return True
 
     walk(base, Decision(JUMP, base, "", ()))
@@ -88,18 +102,65 @@ def first(possible: Iterable[Decision], assumed: Set[Condition] = frozenset()) -
 
 
 def estimate(possible: Sequence[Decision]) -> Decision:
-    """Return the likeliest decision: an open condition holds only if its rule names the packet's port."""
+    """Return the likeliest decision for an ordinary client, which is on no list and exceeds no limit."""
+    return likeliest([decision for decision in possible if not _refuses_only_some(decision)])
+
+
+def likeliest(possible: Sequence[Decision]) -> Decision:
+    """Return the decision that applies if only the likely conditions hold."""
     groups = (group for each in possible for group in (each.conditions, *each.unless))
     return first(possible, {condition for group in groups for condition in group if condition.is_likely})
 
 
+def _refuses_only_some(decision: Decision) -> bool:
+    return decision.verdict == DROP and any(condition.is_selective for condition in decision.conditions)
+
+
+def jumps(chain: Chain) -> Iterator[tuple[int, str]]:
+    """Yield the number and the target of each jump; of an address list only the first and the last."""
+    for number, _ in chain.index.candidates(Packet()):
+        for target in targets(chain.rules[number]):
+            yield number, target
+
+
+def place_ahead(table: Table, refusal: Decision) -> tuple[Chain, tuple[int, ...]]:
+    """Return the chain and the position for a rule that overrides a refusal, and no earlier one.
+
+    That is the refusal's own chain, unless other rules jump there, too, or it has no name.
+    """
+    chains = *refusal.callers, refusal.chain
+    called = [target for chain in table.chains.values() for _, target in jumps(chain)]
+    depth = 1
+    while depth < len(chains) and called.count(chains[depth].name) == 1 and "/" not in chains[depth].name:
+        depth += 1
+    return chains[depth - 1], refusal.position[:depth]
+
+
+def insertion(table: Table, refusal: Decision) -> tuple[str, ...]:
+    """Return the first words of the command that adds a rule at `place_ahead`."""
+    chain, (*_, number) = place_ahead(table, refusal)
+    is_policy = number == len(chain.rules)
+    if table.tool == NFT:
+        position = ("position", chain.handles[number]) if number and not is_policy else ()
+        return NFT, "add" if is_policy else "insert", "rule", *table.name.split(), chain.name, *position
+    tool = (table.tool,) if table.name == "filter" else (table.tool, "-t", table.name)
+    return (*tool, "-A", chain.name) if is_policy else (*tool, "-I", chain.name, str(number + 1))
+
+
 class Drop(NamedTuple):
-    """The `rule` (or policy) that drops a packet, its `chain`, and the chain `base` that has the hook."""
+    """The `decision` that drops a packet, and the chain `base` that has the hook."""
 
     table: Table
     base: Chain
-    chain: Chain
-    rule: str
+    decision: Decision
+
+    @property
+    def chain(self) -> Chain:
+        return self.decision.chain
+
+    @property
+    def rule(self) -> str:
+        return self.decision.rule
 
     @property
     def is_outgoing(self) -> bool:
@@ -121,4 +182,4 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Drop]:
         for base in (each for each in table.chains.values() if each.hook in _OUTGOING):
             decided = estimate(decisions(table, base, ways[_OUTGOING[base.hook]]))
             if decided.verdict == DROP:
-                yield Drop(table, base, decided.chain, decided.rule)
+                yield Drop(table, base, decided)
