@@ -338,6 +338,7 @@ def test_a_host_routes_for_no_device_until_another_program_switches_forwarding_o
 
 def test_a_device_with_its_own_setting_keeps_forwarding() -> None:
     sh("sysctl -w net.ipv4.conf.wg0.forwarding=1")
+    sh("sysctl --ignore -w net.ipv6.conf.wg0.force_forwarding=1")  # Linux 6.17 and later have it.
     before = unrelated()
     assert "vpn > far 25/udp v4" in before
     for change in (forward_for_plait, forward_for_plait, lambda: inside(HOST, forwarding.switch_off)):

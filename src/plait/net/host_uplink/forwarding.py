@@ -20,6 +20,8 @@ from plait.net.host_uplink.link import DEVICE, SYSCTL
 from plait.net.host_uplink.ruleset import Guard
 
 _SWITCH = {4: SYSCTL / "ipv4/ip_forward", 6: SYSCTL / "ipv6/conf/all/forwarding"}
+_OF_DEVICES = {4: "ipv4/conf/*/forwarding", 6: "ipv6/conf/*/force_forwarding"}
+"""IPv6 has this setting since Linux 6.17."""
 _OFF, _FOR_ALL, _FOR_PLAIT = "0", "1", "2"
 _FORMER_KEYS = {"guards-v4": 4, "guards-v6": 6}
 
@@ -39,7 +41,7 @@ def guard(needed: Iterable[int]) -> Guard:
     )
     return Guard(
         versions=versions,
-        routers=tuple(device.name for device in _routers()) if 4 in versions else (),
+        routers=tuple((version, own.parent.name) for version in versions for own in _routers(version)),
         bridges=tuple(_bridges()) if versions else (),
         former=_former_devices(),
     )
@@ -67,21 +69,21 @@ def switch_off() -> None:
 
 
 def _switch(version: int, value: str) -> None:
-    """The kernel copies the value to all devices."""
-    routers = _routers() if version == 4 and _read(_SWITCH[4]) != _FOR_ALL else []
+    """The kernel overwrites the settings of all devices."""
+    routers = _routers(version) if _read(_SWITCH[version]) != _FOR_ALL else []
     _SWITCH[version].write_text(value)
-    for device in routers:
+    for setting in routers:
         with suppress(FileNotFoundError):
-            (device / "forwarding").write_text(_FOR_ALL)
+            setting.write_text(_FOR_ALL)
 
 
-def _routers() -> list[Path]:
-    """Return the settings of the devices for which another program has switched IPv4 forwarding on."""
+def _routers(version: int) -> list[Path]:
+    """Return the settings by which another program has switched forwarding on for single devices."""
     found = []
-    for device in sorted((SYSCTL / "ipv4/conf").iterdir()):
+    for setting in sorted(SYSCTL.glob(_OF_DEVICES[version])):
         with suppress(FileNotFoundError):
-            if _read(device / "forwarding") == _FOR_ALL:
-                found.append(device)
+            if _read(setting) == _FOR_ALL:
+                found.append(setting)
     return found
 
 

@@ -67,19 +67,19 @@ class Target(NamedTuple):
 class Guard:
     """Keeps a host from routing for others in the IP `versions` that it forwards only for Plait.
 
-    `routers`: the devices that forward IPv4 by a setting of their own. `bridges`: names and MACs. `former`:
-    see `forwarding.py`.
+    `routers`: the devices that forward an IP version by a setting of their own. `bridges`: names and MACs.
+    `former`: see `forwarding.py`.
     """
 
     versions: tuple[int, ...] = ()
-    routers: tuple[str, ...] = ()
+    routers: tuple[tuple[int, str], ...] = ()
     bridges: tuple[tuple[str, str], ...] = ()
     former: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
     def rules(self) -> Iterator[str]:
         """Yield the rules for packets that neither come from the link nor go to it."""
-        for device in self.routers:
-            yield f'meta nfproto ipv4 iifname "{device}" return'
+        for version, device in self.routers:
+            yield f'meta nfproto ipv{version} iifname "{device}" return'
         # With br_netfilter, a bridge's own frames pass this hook, too. Only routed ones have its MAC.
         for name, mac in self.bridges:
             yield f'iifname "{name}" ether daddr {mac} drop'
