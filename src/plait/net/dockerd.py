@@ -29,6 +29,11 @@ class Dockerd(NamedTuple):
             return (self.process / "comm").read_bytes() == b"dockerd\n" and (self.process / "root").exists()
         return False
 
+    def path_of(self, path: str) -> Path:
+        """Return a file as this process sees it, which may have mounts of its own."""
+        # /var/run is an absolute link, which would lead back to the caller's mounts.
+        return Path(f"{self.process}/root{os.path.realpath(path)}")
+
     def values(self, flag: str) -> list[str]:
         """Return the values of a flag, in either spelling."""
         words = [part for each in self.arguments for part in each.split("=", 1)]
@@ -37,6 +42,15 @@ class Dockerd(NamedTuple):
     @property
     def is_snap(self) -> bool:
         return any(each.startswith("/var/snap/") for each in self.values("--config-file"))
+
+
+ABSENT = Dockerd([], 0)
+"""Stands for a dockerd that is not found. It has the mounts of this process."""
+
+
+def of_host() -> Dockerd | None:
+    """Return the dockerd that has this host's containers. A rootless one may share its network, too."""
+    return running(("net", "user") if Path("/proc/self/ns/user").exists() else ("net",))
 
 
 def running(shared: tuple[str, ...] = ("net", "pid")) -> Dockerd | None:

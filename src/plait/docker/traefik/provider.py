@@ -12,7 +12,6 @@ import os
 import socket
 from collections.abc import Collection, Iterator
 from functools import lru_cache, partial
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -232,9 +231,7 @@ class TraefikProvider(Part):
 
 def _open(proxy: _Proxy) -> socket.socket:
     """Listen in a container's namespace, whose path is one of dockerd's mounts. Blocks; raises OSError."""
-    daemon = dockerd.running(shared=("net",))
-    root = "" if daemon is None else daemon.process / "root"
-    namespace = Path(f"{root}{os.path.realpath(proxy.namespace)}")
+    namespace = (dockerd.of_host() or dockerd.ABSENT).path_of(proxy.namespace)
     return inside(namespace, partial(socket.create_server, ("127.0.0.1", proxy.number)))
 
 

@@ -1,7 +1,6 @@
 """The network namespaces of this host's dockerd, which the agent reaches through that process's mounts."""
 
 import asyncio
-import os
 import select
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -26,13 +25,12 @@ class DockerDaemon:
     def find(self) -> None:
         """Look for it again if it has ended."""
         if self._running is None or not self._running.is_alive:
-            self._running = found = dockerd.running(shared=("net",))
+            self._running = found = dockerd.of_host()
             self._process = Path("/proc/self") if found is None else found.process
             self.upstream = Upstream.DAEMON if found is None else docker_dns.upstream_of(found)
 
     def path_of(self, sandbox: str) -> Path:
-        # /var/run is an absolute link, which would lead back to the agent's mounts.
-        return Path(f"{self._process}/root{os.path.realpath(sandbox)}")
+        return (self._running or dockerd.ABSENT).path_of(sandbox)
 
     def inside(self, sandbox: str, work: Callable[[], R]) -> R:
         self.find()
