@@ -57,6 +57,7 @@ mkdir -p "$1" /run/docker/plugins
 mount --move /mnt "$1"
 mount -t tmpfs tmpfs /etc/docker
 mount --bind "$1/plugins" /run/docker/plugins
+if [ -e "$1/resolv.conf" ]; then mount --bind "$1/resolv.conf" /etc/resolv.conf; fi
 hostname "$2"
 touch "$1/box.made"
 exec docker-init -s -- sleep infinity
@@ -204,6 +205,11 @@ class Engine:
     def configuration(self) -> Path:
         """The engine's /etc/docker/daemon.json."""
         return self._files / "daemon.json"
+
+    @property
+    def resolv_conf(self) -> Path:
+        """The engine's /etc/resolv.conf, if the file exists before its start."""
+        return self._files / "resolv.conf"
 
     @property
     def log(self) -> Path:

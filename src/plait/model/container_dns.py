@@ -38,7 +38,8 @@ class JoinedNetwork(msgspec.Struct, frozen=True, omit_defaults=True):
 class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="container"):
     """A container, the path of its network namespace, and its networks in the order of a search.
 
-    `upstream` None: that of dockerd. With `has_net_admin` it can change the firewall of its namespace.
+    `upstream` None: that of dockerd. With `has_net_admin` it or a sidecar can change the firewall of its
+    namespace. `forwards_inside`: Docker asks the host's DNS servers from that namespace.
     """
 
     id: str
@@ -46,3 +47,4 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
     networks: tuple[JoinedNetwork, ...]
     upstream: Upstream | None = None
     has_net_admin: bool = False
+    forwards_inside: bool = False

@@ -3,9 +3,13 @@
     table plait-dns        to 127.0.0.11:53, unless a relay sends it --> DNAT to the servers' ports
     table plait-dns-guard  to any other port of 127.0.0.11 --> dropped, but for Docker's own names
 
-Port 53 itself stays free for the container's own servers. The redirected packets have a conntrack zone of
+Port 53 itself stays free for the container's own servers. The redirected datagrams have a conntrack zone of
 their own, so a client that keeps its socket changes over at once, to Plait and back. Rewriting each packet
 would do that, too, but current kernels refuse it in user namespaces.
+
+A relayed query meets the container's own NAT, which may lead it to a DNS filter. That filter may ask
+127.0.0.11 in turn. So the table remembers the start of such a question for a moment, and does not redirect it
+again: the container's own rules tell the filter from its clients. For TCP, that covers all new connections.
 
 The kernel removes the first table with the netlink socket that owns it (Linux 5.13), and lets no other socket
 change it. nft(8) could not leave that socket behind. The guard exists twice: with an owner, against a
@@ -38,13 +42,18 @@ _BACKLOG = 1024
 _SO_RCVBUFFORCE, _NETLINK_NETFILTER = 33, 12
 _SIOCSIFFLAGS, _LOOPBACK_UP = 0x8914, struct.pack("16sH22x", b"lo", 1)
 _NFTABLES, _BATCH_BEGIN, _BATCH_END, _APPEND, _NESTED = 10, 16, 17, 0x800, 0x8000
-_NEW_TABLE, _GET_TABLE, _DELETE_TABLE, _NEW_CHAIN, _NEW_RULE = 0, 1, 2, 3, 6
+_NEW_TABLE, _GET_TABLE, _DELETE_TABLE, _NEW_CHAIN, _NEW_RULE, _NEW_SET = 0, 1, 2, 3, 6, 9
 _OWNER = 2
 _BEFORE_TRACKER, _BEFORE_DOCKERS_NAT = (b"filter", 3, -310), (b"nat", 3, -110)
 """The type, hook and priority of chains."""
+_BEHIND_NAT = b"filter", 3, -90
 _END_OF_INPUT = b"filter", 1, (1 << 31) - 1
 """No later chain can rewrite a packet behind it: among equal priorities, the kernel runs the newest first."""
-_ZONE, _DNAT = 17, 1
+_DIRECTION, _ZONE, _DNAT = 1, 17, 1
+_DIVERTED, _DIVERTED_MS = b"diverted\0", 2000
+"""The set of the questions that the container's own NAT has taken from a relay."""
+_TIMED_AND_DYNAMIC, _UPDATE, _INTEGER = 0x30, 1, 4
+_KEY_BYTES, _MOST_DIVERTED = 8, 65535
 _DROP, _ACCEPT = 0, 1
 _VERDICT, _REGISTER = 0, 1
 _IP, _TRANSPORT = 1, 2
@@ -161,18 +170,37 @@ def _redirect_table(ports: Ports) -> Iterator[Request]:
     docker, dns_port = socket.inet_aton(DOCKER[0]), DOCKER[1].to_bytes(2)
     # Relays by TCP have the servers' address, because the listener has made their sockets.
     of_client = b"".join(_match(_SOURCE, relay, differs=True) for relay in (socket.inet_aton(_RELAY), docker))
-    zones, translations = [], []
-    for protocol, port in zip(_PROTOCOLS, ports, strict=True):
+    is_request = _expression(b"ct", {1: _REGISTER, 2: _DIRECTION})
+    is_request += _expression(b"cmp", {1: _REGISTER, 2: 0, 3: {1: b"\0"}})
+    remember = _expression(b"dynset", {1: _DIVERTED, 3: _UPDATE, 4: _REGISTER})
+    is_remembered = _expression(b"lookup", {1: _DIVERTED, 2: _REGISTER})
+    notes, zones, translations = list[bytes](), [], []
+    for protocol, port, relay in zip(_PROTOCOLS, ports, (socket.inet_aton(_RELAY), docker), strict=True):
         carried, ours = _match(_PROTOCOL, bytes([protocol])), port.to_bytes(2)
         query = _match(_DESTINATION, docker) + carried + _match(_DESTINATION_PORT, dns_port) + of_client
-        answer = _match(_SOURCE, docker) + carried + _match(_SOURCE_PORT, ours)
-        in_zone = _load(struct.pack("=H", port)) + _expression(b"ct", {2: _ZONE, 4: _REGISTER})
-        zones += [query + in_zone, answer + in_zone]
+        diverted = _match(_SOURCE, relay) + _match(_DESTINATION, docker, differs=True) + carried + is_request
+        notes += (diverted + key + remember + _verdict(_ACCEPT) for key in _question_keys(protocol))
+        exempt = [query + key + is_remembered + _verdict(_ACCEPT) for key in _question_keys(protocol)]
         to_server = _load(ours) + _expression(b"nat", {1: _DNAT, 2: socket.AF_INET, 5: _REGISTER})
-        translations.append(query + to_server)
+        translations += [*exempt, query + to_server]
+        if protocol == socket.IPPROTO_UDP:
+            answer = _match(_SOURCE, docker) + carried + _match(_SOURCE_PORT, ours)
+            in_zone = _load(struct.pack("=H", port)) + _expression(b"ct", {2: _ZONE, 4: _REGISTER})
+            zones += [*exempt, query + in_zone, answer + in_zone]
     yield _request(_NEW_TABLE, {1: _REDIRECT, 2: _OWNER})
+    keys: _Fields = {4: _INTEGER, 5: _KEY_BYTES, 9: {1: _MOST_DIVERTED}, 11: _DIVERTED_MS.to_bytes(8)}
+    yield _request(_NEW_SET, {1: _REDIRECT, 2: _DIVERTED, 3: _TIMED_AND_DYNAMIC, 10: 1, **keys})
     yield from _chain(_REDIRECT, b"zones\0", _BEFORE_TRACKER, zones)
     yield from _chain(_REDIRECT, b"queries\0", _BEFORE_DOCKERS_NAT, translations)
+    yield from _chain(_REDIRECT, b"relayed\0", _BEHIND_NAT, notes)
+
+
+def _question_keys(protocol: int) -> list[bytes]:
+    """Return the expressions that load a key of `_DIVERTED`. The shortest question has five bytes."""
+    if protocol == socket.IPPROTO_TCP:
+        return [_load(b"\xff" * _KEY_BYTES)]
+    starts = ({1: _REGISTER, 2: _TRANSPORT, 3: _NAME_AT, 4: size} for size in (_KEY_BYTES, 5))
+    return [_expression(b"payload", {**start}) for start in starts]
 
 
 def _guard_rules(guard: GuardRules) -> Iterator[bytes]:

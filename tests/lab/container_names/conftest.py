@@ -40,11 +40,8 @@ def all_engines(lab: Lab, internet: Internet) -> Engines:
     lab.start_agents(docker=True, dns_upstreams=upstream_of(lab))
     for host in lab.hosts.values():
         Engine(host).configuration.write_text("{}")
-    engines = start_engines(lab.hosts.values())
-    for engine in engines.values():
-        (file := engine.host.directory / "resolv.conf").write_text(f"nameserver {upstream_of(lab)}\n")
-        engine.inside("mount", "--bind", str(file), "/etc/resolv.conf")
-    return engines
+        Engine(host).resolv_conf.write_text(f"nameserver {upstream_of(lab)}\n")
+    return start_engines(lab.hosts.values())
 
 
 @pytest.fixture

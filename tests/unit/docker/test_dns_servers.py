@@ -8,7 +8,7 @@ from tests.unit.frontends.sites import site_of
 
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
-from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.dns_servers import DnsServers, forwards_inside
 from plait.docker.driver.networks import DockerNetworks
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.view.records import Change
@@ -39,3 +39,18 @@ async def test_a_container_that_misses_remote_names_is_reported(tmp_path, settin
     await servers.follow(msgspec.convert(STOPPED | {"HostConfig": settings}, Container), [port])
     is_reported = any("'web' finds no names" in state and reason in state for state in states)
     assert is_reported == (bool(reason) and host == "h2" and not has_agent)
+
+
+@pytest.mark.parametrize(
+    ("version", "server", "chosen", "expected"),
+    [
+        (27, "192.0.2.53", (), True),
+        (27, "192.0.2.53", ("192.0.2.53",), True),
+        (27, "192.0.2.53", ("192.0.2.54",), False),
+        (28, "192.0.2.53", (), False),
+        (27, "127.0.0.53", (), False),
+        (27, "169.254.0.53", (), False),
+    ],
+)
+def test_docker_before_28_asks_other_machines_from_the_container(version, server, chosen, expected):
+    assert forwards_inside(version, [server], chosen) == expected

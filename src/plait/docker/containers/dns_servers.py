@@ -7,6 +7,8 @@ name without a dot. Source: moby 20.10 to 29, libnetwork/resolver.go.
 
 from collections.abc import Collection, Iterable, Sequence
 
+from msgspec.structs import replace
+
 from plait.agent.frontend import Site
 from plait.docker.driver.networks import DockerNetworks
 from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
@@ -16,13 +18,28 @@ from plait.model.faults import Fault
 from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
+from plait.net import dockerd, host_dns
 from plait.net.docker.containers import Container, EndpointSettings
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.networks import ListedNetwork
+from plait.net.host_uplink import docker_dns
 
 COMPONENT = "container names"
 _DEFAULT_BRIDGE = "bridge"
 """Docker resolves no names in this network."""
+_FORWARDS_FROM_HOST = 28
+"""From this version on, Docker asks all of the host's servers from the host's namespace (`HostLoopback`)."""
+
+
+def forwards_inside(version: int, of_host: Sequence[str], chosen: Collection[str]) -> bool:
+    """Whether Docker asks the host's servers from a container's namespace, and is to go on doing so.
+
+    `chosen`: the option `dns_upstreams`, which replaces them if it names others.
+    """
+    if version >= _FORWARDS_FROM_HOST or not set(chosen) <= set(of_host):
+        return False
+    # The host uplink blocks link-local addresses, where some clouds have their servers.
+    return any(":" not in server and not server.startswith(("127.", "169.254.")) for server in of_host)
 
 
 class DnsServers:
@@ -36,11 +53,17 @@ class DnsServers:
         self._listed: dict[str, ListedNetwork] = {}
         self._problems: dict[str, Fault] = {}
         """By port id: why its container would not find the names of other hosts."""
+        self._version: int | None = None
+        self._daemon: dockerd.Dockerd | None = None
+        self._administered: set[str] = set()
+        """The containers that have had a sidecar with NET_ADMIN, whose rules outlast it."""
         self._reported: list[Fault] = []
         site.engine.on_dirty(self._view_changed)
 
     def keep(self, running: Collection[str]) -> None:
-        """Forget all containers but these (ids)."""
+        """Forget all containers but these (ids), because Docker may have restarted."""
+        self._version = None
+        self._administered.intersection_update(running)
         ended = [known.id for known in self._site.engine.view.all(ContainerDns) if known.id not in running]
         self._site.engine.change(Change(ContainerDns, id, None) for id in ended)
 
@@ -51,9 +74,30 @@ class DnsServers:
             networks = await self._searched_networks(container)
             upstream = self._upstream(container, (joined.network for joined in networks))
             namespace = container.network_settings.sandbox_key
-            record = ContainerDns(id, namespace, networks, upstream, container.has_net_admin)
+            is_inside = any(joined.network for joined in networks) and await self._forwards_inside()
+            has_net_admin = container.has_net_admin or id in self._administered
+            record = ContainerDns(
+                id, namespace, networks, upstream, has_net_admin, is_inside and upstream is None
+            )
+        elif container is None:
+            self._administered.discard(id)
         if record != self._site.engine.view.get(ContainerDns, id):
             self._site.engine.change([Change(ContainerDns, id, record)])
+
+    def note_admin_of(self, id: str) -> None:
+        """Note that a sidecar with NET_ADMIN shares a container's namespace."""
+        self._administered.add(id)
+        if (record := self._site.engine.view.get(ContainerDns, id)) and not record.has_net_admin:
+            self._site.engine.change([Change(ContainerDns, id, replace(record, has_net_admin=True))])
+
+    async def _forwards_inside(self) -> bool:
+        if self._version is None:
+            self._daemon = dockerd.of_host()
+            self._version = 0 if self._daemon is None else (await self._engine.info()).major_version
+        if self._daemon is None or docker_dns.upstream_of(self._daemon) is not Upstream.HOST:
+            return False
+        of_host, _ = host_dns.of_host(self._daemon.path_of("/"))
+        return forwards_inside(self._version, of_host, self._site.config.dns_upstreams)
 
     async def _searched_networks(self, container: Container) -> tuple[JoinedNetwork, ...]:
         """Return a container's networks in the order that bridges would have: moby, `Endpoint.Less`."""

@@ -312,6 +312,9 @@ class ContainerFollower:
         if container is not None and container.state.running:
             self._running[id] = container
         await self._dns_servers.note(id, container)
+        is_admin = container is not None and container.owner and container.has_net_admin
+        if container is not None and is_admin and (administered := await self._owner_of(container)):
+            self._dns_servers.note_admin_of(administered.id)
         await self._note_guest(id, container)
         self._roster.put(id, None if container is None else await self._roster_entry(container))
         if container is None or container.owner is not None or not container.state.running:
@@ -362,7 +365,10 @@ class ContainerFollower:
         if (of_service := await self._service_labels.of(container.labels)) is None:
             return before
         member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
-        return RosterEntry(member, labels.workload_of(container.labels, container.name), addresses)
+        workload = labels.workload_of(container.labels, container.name)
+        ipams = filter(None, (joined.ipam for joined in container.networks.values()))
+        fixed = tuple(address for ipam in ipams for address in (ipam.address, ipam.address_v6) if address)
+        return RosterEntry(member, workload, addresses, container.restarts, fixed)
 
     async def _note_guest(self, id: str, container: Container | None) -> None:
         """Note whether a container is a labelled guest, and have its present and former owner inspected."""

@@ -4,10 +4,12 @@ Rule 1: a container that dockerd starts while it answers no request has the grou
 Rule 2: during an outage of the store, no new container gets the address of a stopped one.
 Rule 3: a label's service without backends is retired, and so no problem, unless a container still declares
 it. A host retires it when its own last container is removed, and a host that has one takes that back.
+Rule 4: while dockerd starts, it names no container. So those that return share their former addresses.
 """
 
+import os
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,6 +23,8 @@ from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress, Network
 from plait.model.services import Service
+from plait.model.topology import span
+from plait.net import dockerd
 from plait.store import keys
 
 _CONTAINERS, _SERVICES, _ENGINE = "roster", "service to retire", "Docker"
@@ -30,11 +34,16 @@ _READS = 3
 
 
 class RosterEntry(msgspec.Struct, frozen=True):
-    """`addresses`: those of its last run, by the id of each of its networks."""
+    """`addresses`: those of its last run, by the id of each of its networks.
+
+    `restarts`: it has a restart policy. `fixed`: the addresses of its `--ip` and `--ip6`.
+    """
 
     member: Member
     workload: str | None
     addresses: dict[str, tuple[FixedAddress, ...]]
+    restarts: bool = False
+    fixed: tuple[str, ...] = ()
 
 
 class Roster:
@@ -70,7 +79,10 @@ class Roster:
         """Return the container that Docker is giving a network namespace; None if that is not certain."""
         for root in self._records.notes(_ENGINE, str).values():
             with suppress(OSError):
-                return self.entries.get(sandbox_owner(Path(root), namespace))
+                # The agent's unit hides /home, where Docker may have its data.
+                daemon = None if os.path.exists(root) else dockerd.of_host()
+                folder = Path(root) if daemon is None else daemon.path_of(root)
+                return self.entries.get(sandbox_owner(folder, namespace))
         return None
 
     # -- rule 2
@@ -135,6 +147,16 @@ class Roster:
         if is_done:
             self._records.note(_SERVICES, id, None)
         return is_done
+
+
+def returning_addresses(entries: Iterable[RosterEntry], network: str) -> tuple[str, ...]:
+    """Return the addresses for rule 4 in a network (an id): the lowest first, as on a bridge."""
+    former, fixed = set[str](), set[str]()
+    for entry in entries:
+        fixed.update(entry.fixed)
+        if entry.restarts:
+            former.update(own.address for own in entry.addresses.get(network, ()))
+    return tuple(sorted(former - fixed, key=span))
 
 
 def sandbox_owner(root: Path, namespace: str) -> str:

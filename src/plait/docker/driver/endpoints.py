@@ -25,7 +25,7 @@ from enum import Enum, auto
 from math import inf
 
 from plait.agent.frontend import Site
-from plait.docker.containers.roster import Roster
+from plait.docker.containers.roster import Roster, returning_addresses
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import Interface, interface_prefix
 from plait.docker.driver.routes import Sibling, plan_routes
@@ -99,6 +99,7 @@ class DockerEndpoints:
         self._attachments = attachments
         self._networks = networks
         self._starting = starting
+        self._roster = roster
         self._own = site.own
         # While dockerd itself starts, every container is one that returns.
         self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (
@@ -357,12 +358,17 @@ class DockerEndpoints:
             free = self._own.addresses.free(pool.subnet)
             stopped |= {at: name for at, name in self._reserved(pool.subnet).items() if at in free}
         names = {*devices, *stopped.values()}
-        starting = await self._starting.among(names, docker.id, self._networks.names) if names else set()
+        returning: tuple[str, ...] = ()
+        if not self._starting.has_started:
+            returning = returning_addresses(self._roster.entries.values(), docker.network)
+        if not names:
+            return returning
+        starting = await self._starting.among(names, docker.id, self._networks.names)
         if starting is None:
             # Docker itself is starting, and each of its containers would wait for an answer.
             for device in devices.values():
                 former.take(device)
-            return ()
+            return returning
         recorded = tuple(address for address, name in stopped.items() if name in starting)
         return next((former.take(device) for name, device in devices.items() if name in starting), recorded)
 

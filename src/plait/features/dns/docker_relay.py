@@ -25,6 +25,7 @@ class DockerRelay:
 
     def __init__(self, sockets: Redirect, on_end: Callable[[AskDocker, bytes | None], None]) -> None:
         self._udp, self._spare = sockets.relay, sockets.spare
+        self._listener = sockets.tcp.getsockname()
         self._on_end = on_end
         self._loop = asyncio.get_running_loop()
         self._ids = ((number % 65536).to_bytes(2) for number in count())
@@ -95,6 +96,9 @@ class DockerRelay:
     def _end(self, id: bytes, answer: bytes | None) -> None:
         asked, timer = self._waiting.pop(id)
         timer.cancel()
+        if not self._waiting:  # Only a new port meets the NAT rules that the container has added meanwhile.
+            _disconnect(self._udp)
+            self._is_connected = False
         self._on_end(asked, None if answer is None else asked.held.data[:2] + answer[2:])
 
     # -- TCP
@@ -108,7 +112,7 @@ class DockerRelay:
     async def _new_socket(self) -> socket.socket:
         async with self._spare_is_used:
             try:
-                await self._loop.sock_connect(self._spare, DOCKER)
+                await self._loop.sock_connect(self._spare, self._listener)
                 made = await self._accepted.get()
             finally:
                 _disconnect(self._spare)

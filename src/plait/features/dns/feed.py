@@ -28,7 +28,8 @@ from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
 from plait.model.docker import is_of_docker, is_sandbox
 from plait.model.entities import Network, OtherNames, Port
-from plait.model.policy import CLOSED, Action, Group, Rule
+from plait.model.host_uplink import is_host_uplink
+from plait.model.policy import CLOSED, Action, Direction, Group, Rule
 from plait.model.services import Backend, Service
 from plait.model.verdict import dns_restricted_by, resolvable
 from plait.model.view.autoconfiguration import named
@@ -166,7 +167,25 @@ def _sandbox(lens: Lens, path: str) -> Sandbox | None:
         upstream=container.upstream,
         is_internal={*egress.values()} <= {Egress.INTERNAL} and all(joined.is_internal for joined in foreign),
         is_restricted=is_restricted,
+        prefers_docker=(container.has_net_admin or container.forwards_inside)
+        and _leaves_as_on_a_bridge(lens, ports, filter(None, groups)),
     )
+
+
+def _leaves_as_on_a_bridge(lens: Lens, ports: list[Port], groups: Iterable[Group]) -> bool:
+    """Whether a container reaches the host's DNS servers. Security groups need no rule for DNS."""
+    for group in groups:
+        rules = (rule for rule in lens.members("rules", group.id).values() if isinstance(rule, Rule))
+        if Action.DENY in (
+            group.egress,
+            *(rule.action for rule in rules if rule.direction is Direction.EGRESS),
+        ):
+            return False
+    routers = (
+        lens.router(interface.router) for port in ports for interface in lens.interfaces_on(port.network)
+    )
+    uplinks = (lens.network(router.gateway.network) for router in routers if router and router.gateway)
+    return any(port.has_foreign_egress for port in ports) or any(map(is_host_uplink, filter(None, uplinks)))
 
 
 def _client(lens: Lens, ofport: str) -> Client | None:

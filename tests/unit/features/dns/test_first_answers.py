@@ -107,6 +107,8 @@ def test_plait_answers_its_names_and_hides_no_other(question: str, answer: str) 
         ({}, "upstream upstream Docker Docker"),
         ({"default": Upstream.DAEMON}, "Docker Docker Docker Docker"),
         ({"upstream": Upstream.OWN}, "Docker Docker Docker Docker"),
+        ({"prefers_docker": True}, "Docker Docker Docker Docker"),
+        ({"prefers_docker": True, "is_restricted": True}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_internal": True}, "NXDOMAIN NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_restricted": True}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_restricted": True, "default": Upstream.DAEMON}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from plait.agent.engine import Engine
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
+from plait.model.container_dns import ContainerDns
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
-from plait.model.policy import Group, Protocol
+from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
 from plait.model.view.records import Attachment, Change
 
@@ -221,3 +222,23 @@ def test_lookups_count_for_the_port_by_which_a_container_connects(fed: Feed, is_
     assert (fed.entries[key].port, fed.entries[key].restriction.group) == ("q", "g")
     fed.change(Port, "q", None)
     assert (fed.entries[key].port, fed.entries[key].restriction) == ("p", None)
+
+
+@pytest.mark.parametrize("reason", ["has_net_admin", "forwards_inside"])
+def test_docker_gets_outside_names_only_while_the_container_reaches_its_servers(fed: Feed, reason) -> None:
+    def prefers_docker() -> bool:
+        return fed.entries[EntryKey("sandbox", path)].prefers_docker
+
+    path, group = "/var/run/docker/netns/0123456789ab", Group(id="g", name="g")
+    port = replace(fed.engine.view.get(Port, "p"), namespace=path, groups=("g",))
+    fed.change(Group, "g", group)
+    fed.change(Port, "p", port)
+    fed.change(ContainerDns, "c", ContainerDns("c", path, (), **{reason: True}))
+    assert not prefers_docker()
+    fed.change(Port, "p", replace(port, foreign_networks=("proxy",), has_foreign_egress=True))
+    assert prefers_docker()
+    fed.change(Group, "g", replace(group, egress=Action.DENY))
+    assert not prefers_docker()
+    fed.change(Group, "g", group)
+    fed.change(Rule, "r", Rule(id="r", name="r", group="g", direction=Direction.EGRESS, action=Action.DENY))
+    assert not prefers_docker()

@@ -98,6 +98,7 @@ class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
 
     `networks`: the ids of Plait's. `joined` and `upstream` are known from its inspection: see `ContainerDns`.
     `is_internal`: all its networks are. `is_restricted`: a security group restricts its DNS, or may do so.
+    `prefers_docker`: Docker gets outside names, because its queries meet rules that Plait's would pass by.
     """
 
     ofport: int = 0
@@ -106,6 +107,7 @@ class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
     upstream: Upstream | None = None
     is_internal: bool = False
     is_restricted: bool = False
+    prefers_docker: bool = False
 
     @property
     def is_inspected(self) -> bool:

@@ -4,6 +4,7 @@
     a name that a rule with a domain allows                    --> Plait's upstream servers
     any other name of a guarded container                      --> NXDOMAIN
     a name that Docker may know, or has other servers for      --> Docker
+    any name, if rules or a tunnel may hold Docker's queries   --> Docker
     the rest                                                   --> Plait's upstream servers, the host's
 
 Rule 1: a container's queries wait until the agent has inspected it, but only once: Docker answers no
@@ -129,6 +130,8 @@ class FirstAnswers:
             return self._relay(scope, held, query)
         if sandbox.is_restricted or sandbox.is_internal:
             return self._refuse(scope, held, query)
+        if sandbox.prefers_docker:
+            return self._relay(scope, held, query)
         if query.flags & RD and self._resolver.forwarding.has_room(held.client):
             return self._forward(scope, held, query, now)
         return self._relay(scope, held, query)
