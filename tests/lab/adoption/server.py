@@ -60,7 +60,8 @@ class Server:
         return option
 
     def write_configuration(self, settings):
-        self.engine.configuration.write_text(json.dumps({"dns": [FAR_V4], **settings}))
+        self.engine.configuration.write_text(json.dumps(settings))
+        self.engine.resolv_conf.write_text(f"nameserver {FAR_V4}\n")
 
     def configure(self, settings, option=AS_INSTALLED):
         """Restart Docker with these settings in daemon.json."""

@@ -1,11 +1,13 @@
 """Adopting a running server, staying adopted, and the way back."""
 
 import re
+import signal
 
 import pytest
 from tests.lab.adoption.server import Server
 from tests.lab.host_uplink.judge import _get_all
 
+from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import CommandError
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
@@ -108,7 +110,7 @@ def test_all_obstacles_are_named_before_anything_changes(h1: Server):
     h1.network("walled", "--opt=com.docker.network.bridge.name=walled0")
     h1.network("odd")
     h1.run("grouped", "odd", "--label=plait.groups=missing")
-    h1.run("vpn", "fine", "--cap-add=NET_ADMIN", "-p80")
+    h1.run("random", "fine", "-p80")
     networks, rule = h1.networks(), ("DOCKER-USER", "-i", "walled0", "-j", "DROP")
     h1.engine.host.run("iptables", "-I", *rule)
     try:
@@ -118,7 +120,7 @@ def test_all_obstacles_are_named_before_anything_changes(h1: Server):
     for text in ("enable_icc", "'missing'", "would miss network walled", "3 obstacles"):
         assert text in output
     output = h1.adopt("--all", "--except=lonely", "--except=odd", "--dry-run")
-    for text in ("'vpn' loses any routes", "another random host port", "bridge.name"):
+    for text in ("another random host port", "bridge.name"):
         assert text in output
     assert (h1.networks(), h1.in_plait()) == (networks, {})
 
@@ -226,3 +228,21 @@ def test_ipv6_stays_closed_if_docker_has_neither_rules_nor_a_proxy_for_it(h1: Se
     output = h1.adopt("web", status=1)
     for text in ("would gain egress by IPv6", "8080/tcp would open for IPv6", "2 obstacles"):
         assert text in output
+
+
+@pytest.mark.slow
+def test_containers_keep_their_addresses_when_docker_or_the_host_restarts(h1: Server):
+    def restart(number):
+        h1.engine.kill_dockerd(number)
+        h1.engine.start_dockerd(AS_INSTALLED)
+
+    h1.network("web", "--subnet=10.62.0.0/24")
+    h1.run("fixed", "web", "--restart=always", "--ip=10.62.0.2")
+    h1.run("once", "web")
+    h1.run("app", "web", "--restart=always")
+    h1.adopt("web")
+    for number in (signal.SIGTERM, signal.SIGTERM, signal.SIGKILL, None):
+        wait_until(lambda: "app" in h1.plait("port", "list"), "the agent has inspected it", timeout_s=60)
+        restart(number) if number else h1.reboot()
+        wait_until(lambda: h1.engine.namespaces().keys() == {"fixed", "app"}, "both run again", timeout_s=60)
+        assert [h1.address(name, "web") for name in ("fixed", "app")] == ["10.62.0.2", "10.62.0.4"], number

@@ -235,6 +235,12 @@ DOCKER_USER = in_both_versions(
     "-A DOCKER-USER -p udp --dport 25 -j DROP",
     "-A FORWARD -p udp --dport 80 -j DROP",
 )
+OTHER_HOOKS = in_both_versions(
+    "-t nat -I PREROUTING -i vpn0 -p tcp --dport 5432 -j REDIRECT --to-ports 9",
+    *(f"-t raw -A PREROUTING -i {device} -p tcp --dport 25 -j DROP" for device in ("br-+", "plait-host")),
+    "-t mangle -A PREROUTING -p udp --dport 25 -j MARK --set-mark 7",
+)
+"""`tests/lab/adoption/test_operators_rules.py` also compares source addresses and DNS."""
 
 
 def ufw(trial: Trial) -> None:
@@ -272,6 +278,7 @@ FIREWALLS = [
     pytest.param(commands(GUEST, DENY_LIST), "", id="deny-list"),
     pytest.param(commands(GUEST, ALLOW_LIST), "closes published port 5432/tcp", id="allow-list"),
     pytest.param(commands(GUEST, DOCKER_USER), "", id="docker-user"),
+    pytest.param(commands(GUEST, OTHER_HOOKS, "ip rule add fwmark 7 blackhole"), "", id="other-hooks"),
     pytest.param(ufw, "", id="ufw", marks=needs_packages),
     pytest.param(firewalld, "", id="firewalld", marks=needs_packages),
     pytest.param(nftables_backend, "", id="nftables-backend"),
@@ -293,6 +300,7 @@ def test_plait_leaves_the_host_as_closed_as_docker_alone(
     trial = Trial(lab, tmp_path, firewall, monkeypatch)
     trial.boot(with_plait=False)
     trial.deploy()
+    operators_own = trial.sh("nft list ruleset").count("plait-host")
     expected = trial.baseline()
     print(f"{len(expected)} probes arrive with Docker alone")
     assert "far > other 81/tcp v4" not in expected
@@ -310,4 +318,4 @@ def test_plait_leaves_the_host_as_closed_as_docker_alone(
     trial.holds(expected, "after a cold boot")
     trial.purge()
     trial.holds(expected, "after the purge")
-    assert "plait" not in trial.sh("nft list ruleset").lower()
+    assert trial.sh("nft list ruleset").lower().count("plait") == operators_own

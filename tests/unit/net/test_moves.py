@@ -3,12 +3,6 @@
 import pytest
 from tests.unit.net.test_firewall import iptables, nft
 
-from plait.docker.adoption import firewall
-from plait.docker.adoption.facts import Server
-from plait.docker.adoption.plan import Plan, Step
-from plait.docker.adoption.records import Adoption
-from plait.model.docker import AddressPool, NetworkDefinition
-from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
 from plait.net.firewall.moves import Subnet, closes_only_proxy, differences
@@ -84,28 +78,3 @@ def test_an_input_rule_closes_a_port_that_only_docker_s_proxy_serves() -> None:
     assert closes_only_proxy(closed, packet) == "tcp dport 8080 drop"
     assert closes_only_proxy([*closed, *nft(head=DROPPING)], packet) is None
     assert closes_only_proxy([*closed, Table("nft", "ip6 docker-bridges", (6,))], packet) is None
-
-
-def test_a_move_warns_of_rules_that_it_cannot_read(tmp_path, monkeypatch) -> None:
-    (tmp_path / "nft").write_text("#!/bin/sh\nexit 1\n")
-    (tmp_path / "nft").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    bridge = NetworkDefinition(name="shop_default")
-    server = Server(host="h1", networks={bridge.name: PresentNetwork(id="0a", definition=bridge)})
-    warnings = firewall.checked(
-        Plan([Step("adopt", Adoption(bridge=bridge, wanted=bridge))]), server
-    ).warnings
-    assert any(warning.startswith("the rules of nft can't be read") for warning in warnings)
-
-
-@pytest.mark.parametrize(("egress", "counts"), [("refuse", (1, 0)), ("warn", (0, 1)), ("allow", (0, 0))])
-def test_new_egress_is_an_obstacle_or_a_warning(tmp_path, monkeypatch, egress, counts) -> None:
-    monkeypatch.setenv("PATH", str(tmp_path))
-    bridge, wanted = (
-        NetworkDefinition(name="web", driver=driver, pools=(AddressPool("fd00:61::/64"),))
-        for driver in ("bridge", "plait")
-    )
-    server = Server(host="h1", networks={"web": PresentNetwork(id="0a", definition=bridge)})
-    plan = Plan([Step("adopt", Adoption(bridge=bridge, wanted=wanted))])
-    firewall.checked(plan, server, egress=egress)
-    assert (len(plan.obstacles), len(plan.warnings)) == counts

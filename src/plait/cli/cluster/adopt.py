@@ -37,6 +37,13 @@ _COLUMNS = ("name", "action", "network", "subnets", "containers")
     help="Let Docker publish and show the ports. Security groups then miss traffic with the outside.",
 )
 @click.option("--allow-egress", "allows_egress", is_flag=True, help="Accept egress that a bridge lacks.")
+@click.option(
+    "--accept",
+    "accepted",
+    metavar="ID",
+    multiple=True,
+    help="Accept the obstacle that names this id (repeatable).",
+)
 @click.option("--undo", is_flag=True, help="Restore Docker's bridges.")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
 def adopt(
@@ -49,6 +56,7 @@ def adopt(
     renumber: bool,
     docker_gateway: bool,
     allows_egress: bool,
+    accepted: tuple[str, ...],
     undo: bool,
     is_dry: bool,
 ) -> None:
@@ -83,6 +91,7 @@ def adopt(
     if needs_uplink and not plan.has_host_uplink:
         problem = "containers would lose their egress and their published ports"
         plan.note([Invalid(problem, "run 'plait host-uplink enable' first")])
+    plan.accept([id.strip().lower() for given in accepted for id in given.split(",")])
     for warning in plan.warnings:
         session.warn(warning)
     if len(plan.obstacles) > 1:

@@ -2,14 +2,16 @@
 
 The command plans, and changes nothing:
 
-adopting     reads the facts, plans, and hands the steps to the agent
-facts        the state of this host and of the cluster
-planner      the steps for a selection of networks
-plan         steps, obstacles and warnings
-checks       settings that a replacement would lose
-firewall     rules that would decide differently
-shown_ports  containers that depend on the ports in `docker ps`
-confined     the limits of a confined host
+adopting            reads the facts, plans, and hands the steps to the agent
+facts               the state of this host and of the cluster
+planner             the steps for a selection of networks
+plan                steps, obstacles and warnings
+checks              settings of Docker's that a replacement would lose
+firewall            rules that would decide differently
+host_settings       all else on the host that depends on a bridge
+container_settings  routes, addresses, rules and sockets inside containers
+shown_ports         containers that depend on the ports in `docker ps`
+confined            the limits of a confined host
 
 The agent takes the steps:
 

@@ -8,16 +8,27 @@ Planning changes nothing, and the host's agent carries a plan out (`keeper.py`).
 raise Invalid and StoreError. docs/design/adoption.md has the reasons.
 """
 
+import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
-from plait.docker.adoption import confined, firewall
-from plait.docker.adoption.facts import Selection, ask_agent, host_state, read_cluster, read_server
-from plait.docker.adoption.plan import Plan, Step
+from plait.docker.adoption import confined, container_settings, firewall
+from plait.docker.adoption.facts import (
+    Kernel,
+    Selection,
+    Server,
+    ask_agent,
+    host_state,
+    read_cluster,
+    read_kernel,
+    read_server,
+)
+from plait.docker.adoption.plan import Plan, Risk, Step
 from plait.docker.adoption.planner import Planner, undoing
 from plait.docker.adoption.records import Adoption
 from plait.model.docker import NetworkDefinition, plait_name
+from plait.model.messages import Message
 from plait.store.api import Store
 
 __all__ = [
@@ -56,7 +67,7 @@ async def plan_adoption(
     )
     planner.adopt(selection)
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, planner.server, egress="allow" if allows_egress else "refuse")
+    return await _with_kernel(planner.plan, planner.server, egress="allow" if allows_egress else "refuse")
 
 
 async def plan_join(
@@ -74,7 +85,7 @@ async def plan_join(
     planner = Planner(server, await read_cluster(store), renumber=renumber, docker_gateway=docker_gateway)
     planner.join(host, selection)
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, server, egress="allow" if allows_egress else "refuse")
+    return await _with_kernel(planner.plan, server, egress="allow" if allows_egress else "refuse")
 
 
 async def plan_project(
@@ -92,12 +103,35 @@ async def plan_project(
     planner = Planner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
     await confined.check(planner.plan, store, planner.server.host)
-    return firewall.checked(planner.plan, server, egress="warn")
+    return await _with_kernel(planner.plan, server, egress="warn")
 
 
 async def plan_undo(socket: str, selection: Selection) -> Plan:
     """Plan to restore bridges. That needs no store."""
-    return undoing(await read_server(socket), selection)
+    server = await read_server(socket)
+    return await _with_kernel(undoing(server, selection), server, egress=None)
+
+
+async def _with_kernel(plan: Plan, server: Server, *, egress: firewall.Egress | None) -> Plan:
+    if plan.steps:
+        containers = [member for step in plan.steps for member in server.reconnected(step.adoption.wanted)]
+        check_kernel(plan, server, await asyncio.to_thread(read_kernel, containers), egress=egress)
+    return plan
+
+
+def check_kernel(plan: Plan, server: Server, kernel: Kernel, *, egress: firewall.Egress | None) -> None:
+    """Add the findings about the host's and the containers' namespaces. `egress` None: for an undo. Pure.
+
+    Unread settings refuse an adoption. A move and an undo only warn, because scripts rely on their success.
+    """
+    if any(step.name in server.networks for step in plan.steps):
+        for failure in kernel.failures:
+            problem = f"some settings can't be read ({failure}), so what they close may open"
+            remedy = "run this as root, and install or repair that program"
+            plan.note([Message(problem, remedy) if egress in ("warn", None) else Risk(problem, remedy)])
+    container_settings.check(plan, server, kernel)
+    if egress is not None:
+        firewall.check(plan, server, kernel, egress=egress)
 
 
 async def carry_out(socket: str, plan: Plan, *, say: Callable[[str], None]) -> None:

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
 from plait.docker.adoption.members import member_of
-from plait.docker.adoption.plan import Finding
+from plait.docker.adoption.plan import Finding, Risk
 from plait.docker.adoption.records import Adoption
 from plait.docker.driver.protocol import interface_prefix
 from plait.frontends.engines import labels, options
@@ -42,6 +42,11 @@ def bindings(container: Container) -> Iterator[tuple[str, str, str]]:
         given = container.host_config.port_bindings or {}
         exposed = container.config.exposed_ports or ()
         yield from ((port, "", "") for port in exposed if port not in given)
+
+
+def gateways(network: NetworkDefinition) -> set[str]:
+    """Docker may not show a gateway that it has chosen itself."""
+    return {pool.gateway or str(next(iter(ip_network(pool.prefix).hosts()))) for pool in network.pools}
 
 
 def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
@@ -78,9 +83,6 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
 
 def _of_process(server: Server, container: Container, network: NetworkDefinition) -> Iterator[Finding]:
     subject = f"container {container.name!r}"
-    if container.has_net_admin:
-        problem = f"{subject} loses any routes and addresses that it has given its interfaces"
-        yield Message(problem, "restart it afterwards if it is a VPN")
     known = (server.networks[name].definition for name in container.networks if name in server.networks)
     defaults = {n.options.get(options.HOST_BINDING, "0.0.0.0") for n in known if not n.is_internal}
     for port, address, number in () if network.is_internal else bindings(container):
@@ -122,6 +124,16 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
         except Invalid as error:
             yield Invalid(Message.quoting(error, after=f"container {container.name!r}: "))
         yield from _of_endpoint(container, wanted.name)
+        for gateway in sorted(
+            _bridges_gateways(server, wanted.name).intersection(container.host_config.dns or ())
+        ):
+            problem = f"container {container.name!r} has the DNS server {gateway}, where Plait would answer"
+            yield Risk(problem, "give its --dns the server's own address, or another one of this host")
+
+
+def _bridges_gateways(server: Server, name: str) -> set[str]:
+    present = server.networks.get(name)
+    return gateways(present.definition) if present and present.definition.driver == BRIDGE else set()
 
 
 def _of_endpoint(container: Container, network: str) -> Iterator[Finding]:

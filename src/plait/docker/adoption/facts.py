@@ -1,7 +1,8 @@
 """The state that is in force on this host and in the cluster."""
 
 import secrets
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,11 +19,13 @@ from plait.model.docker import BRIDGE, DockerNetwork, NetworkDefinition
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
-from plait.net import links
+from plait.net import dockerd, inventory, links, namespaces
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.selection import agents_engine
+from plait.net.host_uplink import link
+from plait.net.inventory import Inventory
 from plait.net.namespaces import NamespaceUnusable, output
 from plait.store import keys
 from plait.store.api import Store
@@ -79,12 +82,43 @@ class Server:
     def members(self, network: str) -> list[Container]:
         return [container for container in self.containers if network in container.networks]
 
+    def reconnected(self, wanted: NetworkDefinition) -> list[Container]:
+        """Return the containers that get a new interface if their network is to be this one."""
+        present = self.networks.get(wanted.name)
+        if present is None or present.definition == wanted:
+            return []
+        return [container for container in self.containers if container.has_endpoint(wanted.name)]
+
+    def in_namespace_of(self, owner: Container) -> list[Container]:
+        """Return a container, and the running ones that share its network namespace."""
+        sharing = [owner]
+        for known in sharing:
+            for guest in self.containers:
+                if guest.owner and guest.has_process and guest not in sharing:
+                    sharing += (
+                        [guest] if guest.owner == known.name or known.id.startswith(guest.owner) else []
+                    )
+        return sharing
+
     def projects(self, network: str) -> set[str]:
         """Return the Compose projects that have created a network, or have containers in it."""
         adoption = self.adoptions.get(network)
         bridge = self.networks[network].definition if adoption is None else adoption.bridge
         workloads = (workload_of(container.labels) for container in self.members(network))
         return {bridge.compose_project, *map(_project_of, workloads)}
+
+
+@dataclass(frozen=True, slots=True)
+class Kernel:
+    """The network namespaces of the `host` and of `containers` (by id). `internet_devices`: by IP version."""
+
+    host: Inventory = field(default_factory=Inventory)
+    containers: Mapping[str, Inventory] = field(default_factory=dict)
+    internet_devices: Mapping[int, str] = field(default_factory=dict)
+
+    @property
+    def failures(self) -> list[str]:
+        return [failure for read in (self.host, *self.containers.values()) for failure in read.failures]
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +204,25 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),
     )
+
+
+def read_kernel(containers: Iterable[Container]) -> Kernel:
+    """Read the namespaces of the host, and of these running containers. Blocks."""
+    daemon = dockerd.of_host() or dockerd.ABSENT
+
+    def inside(container: Container) -> Inventory:
+        try:
+            read = namespaces.inside(daemon.path_of(container.network_settings.sandbox_key), inventory.read)
+        except OSError as error:
+            read = Inventory(failures=[f"container {container.name!r}: {error}"])
+        # A container that has ended meanwhile, as in a loop of crashes, has nothing to lose.
+        has_ended = daemon.is_alive and not daemon.path_of(f"/proc/{container.state.pid}").exists()
+        return Inventory() if has_ended else read
+
+    by_id = {container.id: container for container in containers}
+    with ThreadPoolExecutor() as pool:
+        inventories = dict(zip(by_id, pool.map(inside, by_id.values()), strict=True))
+    return Kernel(inventory.read(), inventories, link.internet_devices())
 
 
 async def read_cluster(store: Store, names: Collection[str] = ()) -> Cluster:

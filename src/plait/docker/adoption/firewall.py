@@ -1,14 +1,14 @@
-"""The rules of the host's firewall that would decide differently after a plan's steps."""
+"""The rules of the host's firewall that would decide differently after a plan's steps. Pure."""
 
-import os
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from ipaddress import ip_network
 from typing import Literal
 
+from plait.docker.adoption import host_settings
 from plait.docker.adoption.checks import bindings
-from plait.docker.adoption.facts import Server
-from plait.docker.adoption.plan import Finding, Plan
+from plait.docker.adoption.facts import Kernel, Server
+from plait.docker.adoption.plan import Finding, Plan, Risk
 from plait.frontends.engines import options
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, NetworkDefinition
@@ -18,36 +18,31 @@ from plait.model.topology import span
 from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall import listing, moves
 from plait.net.firewall.matches import STRANGER, Packet, Unnamed
-from plait.net.host_uplink import link
 
+Egress = Literal["refuse", "warn", "allow"]
 _DOCKERS_POOL = "172.16.0.0/12"
 _NO_EGRESS = f"-i {DEVICE} ! -o {DEVICE} -m conntrack --ctstate NEW -j DROP"
 
 
-def checked(plan: Plan, server: Server, *, egress: Literal["refuse", "warn", "allow"] = "refuse") -> Plan:
+def check(plan: Plan, server: Server, kernel: Kernel, *, egress: Egress = "refuse") -> None:
     """Add an obstacle for each rule that would close less, and a warning for each that would close more.
 
     `egress` is for a network that gains egress. A move only warns, because scripts rely on its success.
     """
     replaced = {step.name: step.adoption.wanted for step in plan.steps if step.name in server.networks}
-    tables = listing.read() if plan.steps else []
-    for table in (table for table in tables if table.error and replaced):
-        problem = f"the rules of {table.tool} can't be read, so ports that they close may open"
-        remedy = f"install or repair {table.tool}" if os.geteuid() == 0 else "run this as root"
-        plan.note([Message(problem, f"{remedy} to have them checked")])
     staying = [n.definition for name, n in server.networks.items() if name not in replaced]
     for name, wanted in replaced.items():
-        plan.note(_of_subnets(tables, server, wanted, staying))
+        plan.note(_of_subnets(kernel, server, wanted, staying))
         if server.networks[name].definition.driver != wanted.driver and not wanted.is_internal:
-            plan.note(_of_ports(tables, server, wanted))
-    for step in () if egress == "allow" else plan.steps:
-        present = server.networks.get(step.name)
-        plan.note(_of_egress(tables, present, step.adoption.wanted, refuses=egress == "refuse"))
-    return plan
+            plan.note(_of_ports(kernel, server, wanted))
+    if egress != "allow":
+        for step in plan.steps:
+            present = server.networks.get(step.name)
+            plan.note(_of_egress(kernel, present, step.adoption.wanted, refuses=egress == "refuse"))
 
 
 def _of_egress(
-    tables: Sequence[listing.Table],
+    kernel: Kernel,
     present: PresentNetwork | None,
     wanted: NetworkDefinition,
     *,
@@ -57,6 +52,7 @@ def _of_egress(
     is_new = wanted.driver == DRIVER and (present is None or present.definition.driver != DRIVER)
     if not is_new or wanted.is_internal or _has_docker_gateway(wanted):
         return
+    tables = listing.filters(kernel.host.tables)
     bridge, former = (present.device, present.definition.prefixes) if present else ("", [])
     for prefix in wanted.prefixes:
         version = version_of(prefix)
@@ -64,10 +60,10 @@ def _of_egress(
         if is_unknown or moves.has_dockers_rules(tables, version, bridge):
             continue
         before = prefix if prefix in former else next((p for p in former if version_of(p) == version), "")
-        departure = link.internet_devices().get(version)
+        departure = kernel.internet_devices.get(version)
         seen = SUBNETS[version] if ip_network(prefix).is_global else prefix
         if moves.closes_egress(tables, seen, departure) or moves.is_translated(
-            listing.read_nat(), bridge, before or prefix, departure
+            kernel.host.tables, bridge, before or prefix, departure
         ):
             continue
         problem = f"network {wanted.name!r} would gain egress by IPv{version}, for which Docker has no NAT"
@@ -102,7 +98,7 @@ def _seen_afterwards(
 
 
 def _of_subnets(
-    tables: Sequence[listing.Table],
+    kernel: Kernel,
     server: Server,
     wanted: NetworkDefinition,
     staying: Sequence[NetworkDefinition],
@@ -112,7 +108,8 @@ def _of_subnets(
     for prefix in () if _has_docker_gateway(present.definition) else present.definition.prefixes:
         successor, seen = _seen_afterwards(server, wanted, prefix, staying)
         subnet = moves.Subnet(device, prefix, seen, wanted.is_internal, successor)
-        for difference in moves.differences(tables, subnet):
+        yield from host_settings.findings(kernel.host, server, wanted.name, subnet)
+        for difference in moves.differences(listing.filters(kernel.host.tables), subnet):
             if difference.rule.endswith(_NO_EGRESS) and not difference.opens:
                 continue
             verb = "would miss" if difference.is_before else "would newly apply to"
@@ -122,14 +119,15 @@ def _of_subnets(
                 remedy = (
                     f"give {seen.prefix if isinstance(seen, Unnamed) else seen} the same rules as {prefix}"
                 )
-            yield Invalid(problem, remedy) if difference.opens else Message(problem, remedy)
+            yield (
+                Risk(problem, remedy, about=difference.rule) if difference.opens else Message(problem, remedy)
+            )
 
 
-def _of_ports(
-    tables: Sequence[listing.Table], server: Server, wanted: NetworkDefinition
-) -> Iterator[Invalid]:
+def _of_ports(kernel: Kernel, server: Server, wanted: NetworkDefinition) -> Iterator[Invalid]:
     """Yield the ports that are closed only because Docker's proxy serves them, or nothing does."""
-    default, devices = options.read(wanted.options).listen, link.internet_devices()
+    default, devices = options.read(wanted.options).listen, kernel.internet_devices
+    tables = listing.filters(kernel.host.tables)
     published = {binding for container in server.members(wanted.name) for binding in bindings(container)}
     for port, address, numbers in sorted(published):
         (target, _, protocol), number = port.partition("/"), numbers.partition("-")[0]
@@ -141,10 +139,10 @@ def _of_ports(
                 problem = (
                     f"port {number}/{protocol} would open for IPv{version}, where Docker does not serve it"
                 )
-                yield Invalid(problem, "publish it at one address")
+                yield Risk(problem, "publish it at one address")
             packet = Packet(protocol or "tcp", int(target), devices.get(version), STRANGER[version], version)
             if rule := moves.closes_only_proxy(tables, replace(packet, original_port=int(number))):
-                yield Invalid(
+                yield Risk(
                     f"firewall rule '{rule}' would miss IPv{version} clients of port {number}/{protocol}",
                     "close it in a forward chain, too, or publish it at one address",
                 )

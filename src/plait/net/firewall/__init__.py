@@ -12,6 +12,8 @@ openings       a port or device of the host to allow, and the commands of each f
 forward_rules  the rules that Plait adds to a forward chain, and their place
 closures       the egress and the published ports that the operator's rules block
 moves          the rules that would decide differently about a network after its move to Plait
+mentions       the rules that name a bridge, and that are not shown to hold after that move
+docker_rules   Docker's own rules, and those that depend on their place beside its NAT
 docker_user    the rules in DOCKER-USER that miss Plait's containers
 
 `doctor/firewall.py` declares the openings, and `host_uplink/firewalls.py` writes the forward rules.

@@ -2,12 +2,11 @@
 
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import Literal
 
 from plait.net.firewall.address_lists import RuleIndex
 from plait.net.namespaces import NamespaceUnusable, output
@@ -16,7 +15,7 @@ NFT = "nft"
 _IPTABLES = {4: "iptables", 6: "ip6tables"}
 _LEGACY_TABLES = {4: "ip_tables_names", 6: "ip6_tables_names"}
 _FAMILIES = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
-_Kind = Literal["filter", "nat"]
+_FOR_FRAMES = ("bridge", "netdev", "arp")
 _LIST = NFT, "--terse", "--stateless", "--handle", "list", "ruleset"
 _UNTYPED = re.compile(r"0x([0-9a-f]{1,8}) \[invalid type\]")
 """nft 1.0 lists a connection's port like this in a set, or behind a set of protocols."""
@@ -27,7 +26,7 @@ _OWN = re.compile(r"\w+ plait[-_]")
 class Chain:
     """`hook`: input, output, ...; "" if only jumps lead to it. `default_drop`: the line of a policy drop.
 
-    `handles`: for each rule, the number by which nft addresses it.
+    `handles`: for each rule, the number by which nft addresses it. `kind`: filter, nat or route.
     """
 
     name: str
@@ -35,6 +34,7 @@ class Chain:
     default_drop: str = ""
     rules: list[str] = field(default_factory=list)
     handles: list[str] = field(default_factory=list)
+    kind: str = "filter"
 
     @cached_property
     def index(self) -> RuleIndex:
@@ -46,7 +46,7 @@ class Chain:
 class Table:
     """`tool`: the program that changes it. `name`: as that program takes it, "filter" or "inet filter".
 
-    `error`: the reason why the tool can't list its rules.
+    `error`: the reason why the tool can't list its rules. `declarations`: nft's lines that are no rules.
     """
 
     tool: str
@@ -54,6 +54,11 @@ class Table:
     versions: tuple[int, ...]
     chains: dict[str, Chain] = field(default_factory=dict)
     error: str = ""
+    declarations: list[str] = field(default_factory=list)
+
+    @property
+    def is_for_ip(self) -> bool:
+        return self.name.partition(" ")[0] not in _FOR_FRAMES
 
     @property
     def is_firewalld(self) -> bool:
@@ -65,12 +70,22 @@ class Table:
         """Whether Docker's nftables backend owns the table. Its rules concern only Docker's bridges."""
         return self.name.endswith(" docker-bridges")
 
-    def at(self, hook: str) -> list[Chain]:
-        return [chain for chain in self.chains.values() if chain.hook == hook]
+    def at(self, hook: str, kind: str = "filter") -> list[Chain]:
+        return [chain for chain in self.chains.values() if (chain.hook, chain.kind) == (hook, kind)]
 
 
 def read() -> list[Table]:
-    """Return all tables but Plait's own. Blocks."""
+    """Return the `filters` of `read_all`. Blocks."""
+    return filters(read_all())
+
+
+def filters(tables: Iterable[Table]) -> list[Table]:
+    """Return the tables that may filter packets of IP."""
+    return [table for table in tables if table.is_for_ip and table.name != "nat"]
+
+
+def read_all() -> list[Table]:
+    """Return all tables that are in force, but Plait's own. Blocks."""
     shared: list[Table] = []
     for version in _IPTABLES:
         # nft lists these tables, too, but not all of their matches.
@@ -78,17 +93,6 @@ def read() -> list[Table]:
             shared += _read_iptables(_tool(version, "nft"))
     legacy = [table for version in _IPTABLES for table in _read_legacy(version)]
     return [*shared, *legacy, *_read_nft(but=shared)]
-
-
-def read_nat() -> list[Table]:
-    """Return the readable tables but Plait's own, with the hooks of their NAT chains. Blocks."""
-    tables: list[Table] = []
-    for tool in (_tool(version, backend) for version in _IPTABLES for backend in ("nft", "legacy")):
-        with suppress(NamespaceUnusable, UnicodeDecodeError):
-            tables += of_iptables(tool, output(f"{tool}-save"), "nat")
-    with suppress(NamespaceUnusable, UnicodeDecodeError):
-        tables += (table for table in of_nft(output(*_LIST), "nat") if not _OWN.match(table.name))
-    return tables
 
 
 def _tool(version: int, backend: str) -> str:
@@ -111,7 +115,7 @@ def _read_legacy(version: int) -> list[Table]:
     try:
         return _read_iptables(tool) if names else []
     except (NamespaceUnusable, UnicodeDecodeError) as error:
-        return [Table(tool, "filter", (version,), error=str(error))] if "filter" in names else []
+        return [Table(tool, name, (version,), error=str(error)) for name in names]
 
 
 def _read_nft(*, but: list[Table]) -> Iterator[Table]:
@@ -130,34 +134,35 @@ def _read_nft(*, but: list[Table]) -> Iterator[Table]:
             yield table
 
 
-def of_iptables(tool: str, listing: str, kind: _Kind = "filter") -> Iterator[Table]:
-    """Yield the tables that filter or translate, from the output of `tool`-save."""
+def of_iptables(tool: str, listing: str) -> Iterator[Table]:
+    """Yield the tables in the output of `tool`-save."""
     table = None
     for line in listing.splitlines():
         first, *words = line.split() or [""]
         if first.startswith("*"):
-            is_wanted = (first == "*nat") == (kind == "nat")
-            table = Table(tool, first[1:], (6 if "6" in tool else 4,)) if is_wanted else None
+            table = Table(tool, first[1:], (6 if "6" in tool else 4,))
         elif table is None:
             continue
         elif first == "COMMIT":
             yield table
         elif first.startswith(":") and words:
             hook = "" if words[0] == "-" else first[1:].lower()
-            table.chains[first[1:]] = Chain(first[1:], hook, f"{first} DROP" if words[0] == "DROP" else "")
+            default_drop = f"{first} DROP" if words[0] == "DROP" else ""
+            kind = "nat" if table.name == "nat" else "filter"
+            table.chains[first[1:]] = Chain(first[1:], hook, default_drop, kind=kind)
         elif first == "-A" and words and words[0] in table.chains:
             table.chains[words[0]].rules.append(line)
 
 
-def of_nft(listing: str, kind: _Kind = "filter") -> list[Table]:
-    """Return the tables for IP that are in force, from the output of `nft list ruleset`."""
+def of_nft(listing: str) -> list[Table]:
+    """Return the tables that are in force, from the output of `nft list ruleset`."""
     tables: list[Table] = []
     inside: list[Chain] = []
     listing = _UNTYPED.sub(lambda found: str(int(found[1], 16)), listing)
     for line, _, handle in (each.strip().partition(" # handle ") for each in listing.splitlines()):
         match line.split():
             case ["table", family, name, "{", *_]:
-                tables.append(Table(NFT, f"{family} {name}", _FAMILIES.get(family, ())))
+                tables.append(Table(NFT, f"{family} {name}", _FAMILIES.get(family, (4, 6))))
             case ["flags", flags] if tables and "dormant" in flags:
                 tables[-1].versions = ()
             case ["chain", name, "{"] if tables:
@@ -166,8 +171,9 @@ def of_nft(listing: str, kind: _Kind = "filter") -> list[Table]:
                 inside.pop()
                 if inside:
                     inside[-1].handles[-1] = handle
-            case ["type", *_] if inside:
-                inside[-1].hook = hook[1] if (hook := re.match(rf"type {kind} hook (\w+)", line)) else ""
+            case ["type", kind, "hook", hook, *_] if inside:
+                tables[-1].declarations.append(line)
+                inside[-1].hook, inside[-1].kind = hook, kind
                 inside[-1].default_drop = line if "policy drop" in line else ""
             case [first, *_] if inside and first != "comment":
                 chain = inside[-1]
@@ -177,4 +183,6 @@ def of_nft(listing: str, kind: _Kind = "filter") -> list[Table]:
                     line = line[:-1] + inside[-1].name
                 chain.rules.append(line)
                 chain.handles.append(handle)
+            case [_, *_] if tables and not inside:
+                tables[-1].declarations.append(line)
     return [each for each in tables if each.versions]

@@ -86,6 +86,13 @@ def targets(rule: str) -> list[str]:
     return [target for _, target, _ in _parse(rule) if target]
 
 
+def unread_conditions(rule: str) -> list[str]:
+    """Return the parts of a rule that this module does not know; all of a rule without a verdict."""
+    if not (branches := _parse(rule)):
+        return [without_comments(rule)]
+    return [match.text for *_, matches in branches for match in matches if match.test is None]
+
+
 def without_comments(rule: str) -> str:
     """Return a rule without its comment and its prefix for the log, which may have any text."""
     return _COMMENT.sub("", rule) if "comment" in rule or "prefix" in rule else rule

@@ -53,23 +53,35 @@ class Difference(NamedTuple):
     is_for_device: bool = False
 
 
-def differences(tables: Iterable[Table], subnet: Subnet) -> Iterator[Difference]:
-    """Yield the first difference of each chain, for connections to the host, to others, and from others."""
+def compared_packets(subnet: Subnet) -> list[tuple[str, list[Packet]]]:
+    """Return the hook and the first packets of connections to the host, to others, and from others.
+
+    The packets are those before the move, after it, and after it but with the former subnet.
+    """
     version = version_of(subnet.prefix)
     sides = (subnet.bridge, subnet.prefix), (subnet.device, subnet.after), (subnet.device, subnet.prefix)
     out = [Packet(device=device, source=at, version=version) for device, at in sides]
     into = [
         Packet(version=version, departure=device, destination=at, states=TRANSLATED) for device, at in sides
     ]
-    kinds = [("input", [replace(packet, departure="") for packet in out])]
-    kinds += () if subnet.is_internal else (("forward", out), ("forward", into))
+    return [("input", [replace(packet, departure="") for packet in out]), ("forward", out), ("forward", into)]
+
+
+def differences(tables: Iterable[Table], subnet: Subnet) -> Iterator[Difference]:
+    """Yield the differences of each chain, for each kind of `compared_packets`."""
+    version = version_of(subnet.prefix)
+    kinds = compared_packets(subnet)[: 1 if subnet.is_internal else None]
     for table in (each for each in tables if version in each.versions and not each.is_of_docker):
         for base, packets in ((base, packets) for hook, packets in kinds for base in table.at(hook)):
             before, after, with_subnet = (_of_operator(table, base, each) for each in packets)
-            if (found := _compare(before, after)) is not None:
-                remaining = _compare(before, with_subnet)
-                is_for_device = remaining is not None and remaining.opens == found.opens
-                yield remaining._replace(is_for_device=True) if remaining and is_for_device else found
+            found = _compare(before, after)
+            remaining = found if with_subnet == after else _compare(before, with_subnet)
+            if found and remaining and remaining[0].opens == found[0].opens:
+                yield from (difference._replace(is_for_device=True) for difference in remaining)
+                found = [
+                    difference for difference in found if difference.opens and difference not in remaining
+                ]
+            yield from found
 
 
 def has_dockers_rules(tables: Iterable[Table], version: int | None, bridge: str = "") -> bool:
@@ -93,7 +105,9 @@ def is_translated(nat: Iterable[Table], bridge: str, prefix: str, departure: str
     packet = replace(egress(prefix, departure)[0], device=bridge)
     for table in (table for table in nat if packet.version in table.versions):
         own = replace(table, chains={c.name: marked(c) for c in (*table.chains.values(), _TRANSLATING)})
-        if any(first(decisions(own, base, packet)).chain == _TRANSLATING for base in own.at("postrouting")):
+        if any(
+            first(decisions(own, base, packet)).chain == _TRANSLATING for base in own.at("postrouting", "nat")
+        ):
             return True
     return False
 
@@ -142,11 +156,11 @@ def _of_operator(table: Table, base: Chain, packet: Packet) -> list[Decision]:
     return [each for each in possible if not any(_OF_PLAIT.match(text) for text, *_ in each.conditions)]
 
 
-def _compare(before: Sequence[Decision], after: Sequence[Decision]) -> Difference | None:
-    """Return a difference that opens, or else one that closes."""
+def _compare(before: Sequence[Decision], after: Sequence[Decision]) -> list[Difference]:
+    """Return all differences that open, or else one that closes."""
     old, new = ([(each.verdict, each.conditions, each.unless) for each in side] for side in (before, after))
     if old == new:
-        return None
+        return []
 
     def cases(shapes: Iterable[tuple[str, Conditions, tuple[Conditions, ...]]]) -> set[Conditions]:
         return {frozenset(), *(each for _, conditions, unless in shapes for each in (conditions, *unless))}
@@ -159,4 +173,4 @@ def _compare(before: Sequence[Decision], after: Sequence[Decision]) -> Differenc
             # The rule that only one side meets is the cause; the other side reaches a later one.
             is_before = was.position < will.position or (DEVICE in will.rule and bool(was.rule))
             found.add(Difference(was.rule if is_before else will.rule, is_before, opens))
-    return min(found, key=lambda each: (not each.opens, each.rule), default=None)
+    return sorted(difference for difference in found if difference.opens) or sorted(found)[:1]

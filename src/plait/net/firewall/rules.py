@@ -179,7 +179,7 @@ def drops(tables: Iterable[Table], packet: Packet) -> Iterator[Drop]:
     """Yield a drop for each hook's chain that likely refuses the host's packet, on ingress or on egress."""
     ways = {False: replace(packet, departure=""), True: replace(packet, device="", departure=packet.device)}
     for table in (each for each in tables if packet.version in each.versions):
-        for base in (each for each in table.chains.values() if each.hook in _OUTGOING):
+        for base in (chain for hook in _OUTGOING for chain in table.at(hook)):
             decided = estimate(decisions(table, base, ways[_OUTGOING[base.hook]]))
             if decided.verdict == DROP:
                 yield Drop(table, base, decided)
