@@ -60,6 +60,16 @@ class Internet:
 
     def _answer(self, server: socket.socket) -> None:
         data, client = server.recvfrom(4096)
+        server.sendto(self._response(data).to_wire(), client)
+
+    def _answer_by_tcp(self, listener: socket.socket) -> None:
+        """Docker forwards a query by the client's protocol."""
+        with listener.accept()[0] as connection, connection.makefile("rb") as stream:
+            connection.settimeout(PATIENCE_S)
+            if data := stream.read(int.from_bytes(stream.read(2))):
+                connection.sendall(self._response(data).to_wire(prepend_length=True))
+
+    def _response(self, data: bytes) -> dns.message.Message:
         query = dns.message.from_wire(data)
         question, answer = query.question[0], dns.message.make_response(query, recursion_available=True)
         name = question.name.to_text(omit_final_dot=True).lower()
@@ -72,7 +82,7 @@ class Internet:
             answer.set_rcode(dns.rcode.NXDOMAIN)
         for owner, type, value in (line.split(None, 2) for line in lines):
             answer.answer.append(dns.rrset.from_text(owner, self.ttl_s, "IN", type, value))
-        server.sendto(answer.to_wire(), client)
+        return answer
 
     def _accept(self, listener: socket.socket) -> None:
         self._selector.register(listener.accept()[0], selectors.EVENT_READ, self._echo)
@@ -91,6 +101,8 @@ class Internet:
         server = netns.inside(lab.settings.fabric, lambda: socket.socket(type=socket.SOCK_DGRAM))
         server.bind((upstream_of(lab), 53))
         self._selector.register(server, selectors.EVENT_READ, self._answer)
+        by_tcp = netns.inside(lab.settings.fabric, lambda: socket.create_server((upstream_of(lab), 53)))
+        self._selector.register(by_tcp, selectors.EVENT_READ, self._answer_by_tcp)
         if lab.settings.outside:
             _route(lab)
             for listener in netns.inside(lab.outside.far, _listeners):
