@@ -93,7 +93,11 @@ def test_every_resource_of_the_cluster_is_forbidden(member):
     for resource in RESOURCES:
         fields = RestOperation(resource).fields
         if resource.is_secret or not resource.is_of_project:
-            required = {name: "admin" for name, field in fields.items() if field.is_required}
+            required = {
+                name: ["admin"] if field.is_list else "admin"
+                for name, field in fields.items()
+                if field.is_required
+            }
             assert Step(resource.command, "x", required).send(member).status_code == 403, resource
         elif "all_projects" in fields:
             assert Step(resource.command, "rtr", {"all_projects": True}).send(member).status_code == 403, (

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 import pytest
 from tests.api.client import events
-from tests.api.tour import OF_DEVICES, OF_PLACEMENT, TOUR, follow, provide
+from tests.api.tour import OF_DEVICES, OF_PLACEMENT, SHARE, TOUR, follow, provide
 
 from plait.api.document import document
 from plait.api.http import MAX_BODY_BYTES
@@ -45,7 +45,7 @@ def test_no_resource_opens_a_file_of_the_server():
 
 
 def test_every_resource_of_a_project_answers_as_openapi_describes(served):
-    assert {step.resource for step in (*TOUR, *OF_DEVICES, *OF_PLACEMENT)} == {
+    assert {step.resource for step in (*TOUR, *OF_DEVICES, *OF_PLACEMENT, SHARE)} == {
         each for each in RESOURCES if each.is_of_project and not each.is_secret
     }
     admin, member = served.client("admin"), served.client("member")
@@ -128,6 +128,19 @@ def test_a_watched_list_is_a_stream_of_events(member):
         assert [each["mtu"] for each in next(states)] == [1400]
         member.ok("PATCH", "networks/web", {"mtu": 1300})
         assert [each["mtu"] for each in next(states)] == [1300]
+
+
+def test_only_an_admin_opens_the_border(served, member):
+    admin, peer = served.client("admin"), {"addresses": ["192.0.2.50"], "as": "65000"}
+    assert member("POST", "/bgp/peers", peer).status_code == 403
+    admin.ok("POST", "/bgp/peers", peer)
+    assert "192.0.2.50" in admin("GET", "/bgp/peers").text
+    admin.ok("DELETE", "/bgp/peers/192.0.2.50")
+    member.ok("POST", "networks", {"name": "closed"})
+    assert SHARE.send(member).status_code == 403
+    admin.project = member.project
+    follow(admin, [SHARE])
+    member.ok("DELETE", "networks/closed")
 
 
 def test_an_error_without_an_agent_has_its_way_out(served, member):

@@ -49,6 +49,9 @@ def provide(admin: Client) -> None:
     admin.ok("POST", "/projects/provider/networks", fields)
 
 
+SHARE = Step("network share", "closed", {"targets": ["65000:1"]}, "65000:1")
+"""Only an admin may take this step."""
+
 BUILD = (
     Step("network create", "", {"name": "net", "mtu": 1400}, '"mtu":1400'),
     Step(
@@ -168,6 +171,8 @@ REMOVE = (
     Step("addresses delete", "office"),
     *(Step("group delete", name) for name in ("grp", "filed")),
     Step("subnet delete", "sub"),
+    Step("network foreign", "net"),
+    Step("network unshare", "net"),
     Step("network delete", "net"),
 )
 TOUR = (*BUILD, *USE, *REMOVE)

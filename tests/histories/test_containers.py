@@ -28,6 +28,7 @@ from plait.intent.commit import spares
 from plait.manifest.applying import Applier
 from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
+from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Network, Port
 from plait.model.external import Publication
@@ -364,3 +365,14 @@ async def test_a_manifest_gets_a_spare_address_and_deletes_a_network_that_has_so
     await apply("networks: {other: {}}", Prune.PROJECT)
     assert not (await intent.store.snapshot(keys.SPARES)).items
     assert not h1.own.replica.is_active
+
+
+@in_cluster()
+async def test_a_container_gets_no_spare_address_that_bgp_has_announced_since(intent, h1, h2):
+    web = (await intent.networks.share("web", ["65000:100"])).id
+    machine = ForeignMac(web, "02:aa:00:00:00:01", "192.0.2.50", ("10.0.0.2",))
+    report = BorderReport(segment=web, host="h2", macs=(machine,))
+    await intent.store.commit([], [Put(keys.foreign(web, "h2"), encode(report))])
+    await asyncio.sleep(5)
+    h1.link.lose()
+    assert (await h1.start("a", {})).ips == ("10.0.0.3",)

@@ -51,7 +51,7 @@ prepare() { # $1: host, $2: its root
     # With an empty id, systemd would enable all units at the first boot.
     tr -d - </proc/sys/kernel/random/uuid >"$2/etc/machine-id"
     cp dist/plait_*.deb "$place/image.tar" "$2/root"
-    install -D -m 644 -t "$2/root/released" "$cache/$released"/dist/plait_*.deb
+    [ -z "$released" ] || install -D -m 644 -t "$2/root/released" "$cache/$released"/dist/plait_*.deb
 }
 
 static_address() { # $1: device, $2: address, $3: gateway

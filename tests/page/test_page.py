@@ -12,8 +12,12 @@ from tests.support.daemons.etcd import EtcdServer
 from plait.api.access import tokens
 from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
+from plait.model.border import BorderReport, ForeignMac
+from plait.model.codec import encode
 from plait.model.entities import PortState
 from plait.model.policy import Action, Direction
+from plait.store import keys
+from plait.store.api import Put
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +131,18 @@ def test_a_dead_backend_marks_its_service_with_the_problem_of_the_verdict(show, 
         page.locator(".tag", has=page.get_by_label("degraded"), has_text="service orders").click()
         expect(page.locator("aside a", has_text="app-1").get_by_label("dead")).to_be_visible()
     verdict(page).to_have_text("All is well")
+
+
+@pytest.mark.slow
+def test_a_network_lists_its_foreign_endpoints(show, site):
+    web = site.shop(lambda shop: shop.networks.get("web")).id
+    machine = ForeignMac(web, "02:aa:00:00:00:01", "192.0.2.50", ("10.1.9.9",))
+    report = Put(keys.foreign(web, "h1"), encode(BorderReport(segment=web, host="h1", macs=(machine,))))
+    site.call(lambda store: store.commit([], [report]))
+    page = show(token=site.new_token("bordering", "shop"))
+    page.get_by_label("web-1, up").click()
+    page.locator("aside dl div", has_text="Network").get_by_role("link", name="web", exact=True).click()
+    expect(page.locator("aside")).to_contain_text("10.1.9.9 behind 192.0.2.50")
 
 
 def test_a_floating_address_is_drawn_and_found(show):

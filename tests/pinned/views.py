@@ -6,7 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 from tests.histories.worlds import ME, full_world
 from tests.pinned.world import HOSTS, World
-from tests.trace import test_backends, test_confined
+from tests.trace import test_backends, test_border, test_confined
 from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
 from tests.trace.test_gateway_routes import routing
@@ -82,6 +82,7 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     )
     direct = direct_scene.with_host("h3", direct=single).view("h1")
     yield "direct", _changed(direct, [Change(DirectConnection, numbered.id, numbered)])
+    yield "the border", test_border.view_with(*test_border.ALL)
     for seed in SEEDS:
         drawn = random_world(seed)
         yield f"random world {seed}", drawn.stored().view(min(drawn.hosts))

@@ -56,6 +56,8 @@ GATE = {
     "load": ("load",),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.
     "mesh": ("mesh", "mesh/test_offloads.py::test_kernel_wireguard_gets_whole_segments"),
+    # The kernel has plain VXLAN beside WireGuard, on the host's own NIC.
+    "border": ("border",),
     # The kernel keeps cached flows and connections while the agent or the switch is down.
     "failures": (
         *("failures/test_agent_restart.py", "failures/test_store_loss.py", "failures/test_switch_restart.py"),
@@ -108,7 +110,8 @@ def kernel() -> Iterator[Part]:
 
 def machines() -> Iterator[Part]:
     return map(
-        _machines, ("manual", "server", "moved", "upgraded", "containers", "shapes", "release", "virtual")
+        _machines,
+        ("manual", "server", "moved", "upgraded", "evpn", "containers", "shapes", "release", "virtual"),
     )
 
 

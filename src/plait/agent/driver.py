@@ -48,6 +48,7 @@ from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
+from plait.model.border import HAS_BORDER
 from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
@@ -74,6 +75,7 @@ _ABILITIES = (
     ANSWERS_PROBES,
     RETURNS_ECHOES,
     GROUPS_CONTAINERS,
+    HAS_BORDER,
 )
 
 Extension = Callable[["Driver"], Iterable[Part]]

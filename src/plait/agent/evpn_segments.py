@@ -1,14 +1,20 @@
-"""The view's networks and routers as the EVPN plane needs them."""
+"""The view's networks and routers as EVPN needs them."""
+
+from collections.abc import Callable, Iterable, Mapping
 
 from plait.agent.engine import Engine
-from plait.model.entities import Network
+from plait.intent.errors import some
+from plait.model import fault_kinds
+from plait.model.border import HAS_BORDER
+from plait.model.entities import LiveHost, Network
+from plait.model.faults import Fault
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
-from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
+from plait.model.view.view import View
+from plait.reach.api import FOREIGN_HOST
+from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment, private_target
 from plait.reach.evpn.segments import Learned, Segments
-
-_OF_INTEREST = frozenset({"network", "router", "interface"})
 
 
 def segments_of(engine: Engine) -> Segments:
@@ -21,37 +27,57 @@ def segments_of(engine: Engine) -> Segments:
         engine.change([Change(RemotePrefix, id, prefix) for id, prefix in learned.items()])
 
     def on_dirty(dirty: set[Key]) -> None:
-        if any(key.kind in _OF_INTEREST for key in dirty):
-            view = engine.view
-            routers = {router.id: router for router in view.all(Router) if router.enabled}
-            routed: dict[str, list[RoutedSubnet]] = {}
-            for interface in view.all(RouterInterface):
-                router = routers.get(interface.router)
-                if router is not None and router.export_targets:
-                    routed.setdefault(interface.network, []).append(_routed_subnet(router, interface))
-            segments.set(
-                {network.id: _segment(network, routed.get(network.id, [])) for network in view.all(Network)},
-                {
-                    id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
-                    for id, router in routers.items()
-                    if router.import_targets
-                },
-            )
+        view = engine.view
+        members = (host for host in view.all(LiveHost) if not host.name.startswith(FOREIGN_HOST))
+        # During an upgrade, older agents know every network only by its derived target.
+        is_mixed = any(HAS_BORDER not in host.abilities for host in members)
+        known = network_segments(
+            view, view.all(Network), derives=lambda network: network.derives_target or is_mixed
+        )
+        learners = {
+            router.id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
+            for router in view.all(Router)
+            if router.enabled and router.import_targets
+        }
+        segments.set(known, learners)
+        engine.faults.set("derived targets", *_open_by_derived_target(view, known))
 
     segments = Segments({remote.id: remote for remote in engine.view.all(RemotePrefix)}, learn)
-    engine.on_dirty(on_dirty)
-    on_dirty({Key("network", "")})
+    engine.on_dirty(on_dirty, "network", "router", "interface", "host")
+    on_dirty(set())
     return segments
 
 
-def _segment(network: Network, routed: list[RoutedSubnet]) -> Segment:
-    return Segment(
-        vni=network.vni,
-        transport=network.transport,
-        exports=frozenset(network.export_targets),
-        imports=frozenset(network.import_targets),
-        routed=tuple(sorted(routed, key=lambda subnet: (subnet.vni, subnet.prefix))),
-    )
+def _open_by_derived_target(view: View, segments: Mapping[str, Segment]) -> list[Fault]:
+    names = [
+        network.name
+        for network in view.all(Network)
+        if segments[network.id].derives and not network.import_targets and network.physical is None
+    ]
+    return [fault_kinds.DERIVED_TARGET(networks=some("network", sorted(names)))] if names else []
+
+
+def network_segments(
+    view: View, networks: Iterable[Network], *, derives: Callable[[Network], bool]
+) -> dict[str, Segment]:
+    """Return networks as BGP needs them, by id. `derives`: see `Segment`."""
+    segments = {}
+    for network in networks:
+        routed = []
+        for interface in view.topology.interfaces_on(network.id):
+            router = view.get(Router, interface.router)
+            if router is not None and router.export_targets:
+                routed.append(_routed_subnet(router, interface))
+        segments[network.id] = Segment(
+            vni=network.vni,
+            transport=network.transport,
+            exports=frozenset(network.export_targets),
+            imports=frozenset(network.import_targets),
+            routed=tuple(sorted(routed, key=lambda subnet: (subnet.vni, subnet.prefix))),
+            private=private_target(network.id),
+            derives=derives(network),
+        )
+    return segments
 
 
 def _routed_subnet(router: Router, interface: RouterInterface) -> RoutedSubnet:
@@ -61,7 +87,7 @@ def _routed_subnet(router: Router, interface: RouterInterface) -> RoutedSubnet:
         prefix=interface.prefix,
         gateway=interface.address,
         vni=router.vni,
-        exports=frozenset(router.export_targets),
+        exports=frozenset((*router.export_targets, private_target(router.id))),
         behind=tuple(
             (next_hop, route.destination)
             for route in router.routes

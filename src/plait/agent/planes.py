@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from plait.agent.driver import Driver
 
 _NO_GOSSIP = Message("this host does not gossip", "add gossip to its agent's option reach")
-_NO_BGP = Message("this host does not run BGP", "add evpn to its agent's option reach")
+NO_BGP = Message("this host does not run BGP", "'plait bgp add' gives it a neighbor")
 
 
 class ReachPlanes(Part):
@@ -91,7 +91,7 @@ class ReachPlanes(Part):
     def handlers(self) -> Mapping[str, Handler]:
         return {
             "gossip": lambda request: self._inspect_plane("gossip", _NO_GOSSIP),
-            "bgp_neighbours": lambda request: self._inspect_plane("bgp neighbours", _NO_BGP),
+            "bgp_neighbours": lambda request: self._inspect_plane("bgp neighbours", NO_BGP),
             "bgp_routes": self._bgp_routes,
             "bgp_strangers": self._bgp_only_endpoints,
         }
@@ -105,7 +105,7 @@ class ReachPlanes(Part):
             raise NotNow(str(error)) from None
 
     async def _bgp_routes(self, request: dict[str, Any]) -> object:
-        rows = await self._inspect_plane("bgp routes", _NO_BGP)
+        rows = await self._inspect_plane("bgp routes", NO_BGP)
         for row in rows:
             id = row["network"] or ""
             importer = self._view.get(Network, id) or self._view.get(Router, id)

@@ -51,7 +51,11 @@ class Resource:
     def collection(self) -> str | None:
         """The attribute of `Intent` that finds the object that the path names first, if that has an ETag."""
         name, names_one, _ = self.path.removeprefix(P).partition("/{")
-        return name[1:].replace("-", "_") if names_one and name not in ("/connections", "/tokens") else None
+        return (
+            name[1:].replace("-", "_")
+            if names_one and name not in ("/connections", "/tokens", "/bgp/peers")
+            else None
+        )
 
 
 def collection(item: str, operations: Operations) -> Iterator[Resource]:

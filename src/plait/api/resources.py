@@ -13,7 +13,7 @@ from plait.api.token_operations import token
 from plait.operations.cluster.host_uplink import host_uplink
 from plait.operations.cluster.hosts import host
 from plait.operations.cluster.membership import accept, accept_losses, controllers, encrypt, members
-from plait.operations.cluster.reach import bgp, gossip
+from plait.operations.cluster.reach import gossip
 from plait.operations.diagnose.audit import audit
 from plait.operations.diagnose.connectivity import connectivity_test
 from plait.operations.diagnose.events import events
@@ -58,6 +58,9 @@ _CORE = (
     Resource("GET", "/projects", project["list"]),
     *collection(_NETWORK, network),
     *_qos(_NETWORK, "network"),
+    Resource("PUT", _NETWORK + "/sharing", network["share"]),
+    Resource("DELETE", _NETWORK + "/sharing", network["unshare"]),
+    Resource("GET", _NETWORK + "/foreign", network["foreign"]),
     *collection(P + "/subnets/{subnet}", subnet),
     *collection(_PORT, port),
     *_qos(_PORT, "port"),
@@ -131,8 +134,6 @@ _CORE = (
     Resource("GET", "/gossip/members", gossip["members"]),
     Resource("GET", "/gossip/keys", gossip["keys"], without=("rotate", "timeout")),
     Resource("POST", "/gossip/keys", gossip["keys"], ("--rotate",)),
-    Resource("GET", "/bgp/neighbors", bgp["neighbors"]),
-    Resource("GET", "/bgp/routes", bgp["routes"]),
     Resource("GET", "/cluster", members),
     Resource("GET", "/tokens", token["list"], is_secret=True),
     Resource("POST", P + "/tokens", token["create"], is_secret=True),

@@ -37,6 +37,7 @@ from plait.model.view.records import KeyKind
 
 _CHAIN, _MIRROR = FeatureKey("chain"), FeatureKey("mirror")
 _RESOLVED, _FORWARD = FeatureKey("resolved address"), FeatureKey("forward")
+_FOREIGN_MAC, _FOREIGN_PREFIX = FeatureKey("foreign mac"), FeatureKey("foreign prefix")
 
 WAYS_TO_ENDPOINTS = (
     App(4, "resolve", "station", resolve.endpoint),
@@ -68,6 +69,16 @@ SPARING = (App(123, "asked endpoints", "station", load("on_demand.flows:endpoint
 
 DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", load("direct.flows:connection"))
 """Its flows count the packets by which idle connections are found."""
+
+BORDER = (
+    App(210, "shared networks", "network", load("border.flows:network")),
+    App(211, "shared routers", "router", load("border.flows:router")),
+    App(212, "shared endpoints", "station", load("border.flows:endpoint")),
+    App(213, "shared services", "service", load("border.service_flows:service")),
+    App(214, "foreign machines", _FOREIGN_MAC, load("border.flows:foreign_mac")),
+    App(215, "foreign prefixes", _FOREIGN_PREFIX, load("border.flows:foreign_prefix")),
+)
+"""Their flows follow from BGP, so a trace from the store lacks them."""
 
 APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch),
@@ -155,6 +166,7 @@ APPS: tuple[App, ...] = (
     App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),
     App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
     App(180, "plugins", "station", load("plugins.flows:endpoint"), is_local=True),
+    *BORDER,
     MEMBERS,
 )
 """All apps. Numbers are part of cookies on switches: never give one to another app."""
@@ -171,6 +183,7 @@ _IN_ORDER: tuple[KeyKind, ...] = (
     *("host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
     *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED, _FORWARD),
+    *(_FOREIGN_MAC, _FOREIGN_PREFIX),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

@@ -24,6 +24,7 @@ from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES,
 from plait.flows.pipeline import GUARD_PRIORITY, Table
 from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, OVERSIZE, TO_OURS, UNJUDGED
+from plait.model.border import BGP_PORT
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
 from plait.model.host_uplink import GATEWAY_MAC, is_closed, is_host_uplink, tunnel_ports
@@ -31,7 +32,7 @@ from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import gateway_hosts
-from plait.wire.internet import PROTO_GRE, PROTO_UDP
+from plait.wire.internet import PROTO_GRE, PROTO_TCP, PROTO_UDP
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, move, nat, output, set_field
 from plait.wire.openflow.oxm import Value, match
 
@@ -193,6 +194,8 @@ def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
         yield {"eth_type": eth_type, "ip_proto": PROTO_GRE}
         for port in tunnel_ports(() if here is None else (here,)):
             yield {"eth_type": eth_type, "ip_proto": PROTO_UDP, "udp_dst": port}
+        if here is not None and here.border:  # A neighbour would take the endpoint for its host.
+            yield {"eth_type": eth_type, "ip_proto": PROTO_TCP, "tcp_dst": BGP_PORT}
     # At these addresses an endpoint would reach ports that are published for loopback alone.
     exit = lens.exit(id)
     for each in () if exit is None else exit.addresses:

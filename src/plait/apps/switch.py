@@ -25,7 +25,7 @@ from plait.flows.matches import (
     SOLICITATION,
     Fields,
 )
-from plait.flows.pipeline import Table
+from plait.flows.pipeline import USUALLY_EMPTY, Table
 from plait.flows.punt import METERS, METERS_OF_ASKERS, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NAT_ZONE, OUT_PORT, OVERSIZE, ROUTER, SCRATCH, TUNNEL_PORT
 from plait.flows.zones import nat_zone
@@ -84,7 +84,7 @@ def _misses() -> Iterator[Flow]:
         Table.DELIVER: apply(output_reg(OUT_PORT.field, 0, 16)),
     }
     for table in Table:
-        if table < Table.OBSERVE and table is not Table.SCREEN:
+        if table < Table.OBSERVE and table not in USUALLY_EMPTY:
             yield flow(table, 0, match(), leads_on.get(table, b""))
 
 

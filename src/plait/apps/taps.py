@@ -56,7 +56,10 @@ _OF_PUNT: dict[int, Reason] = {
 }
 """Packets that the agent receives, but neither serves nor forwards."""
 _TABLES_OF = {
-    Reason.NOT_ADMITTED: (Table.CLASSIFY, Table.DIRECT_FROM, Table.DIRECT_TO, Table.DIRECT_JOINED),
+    Reason.NOT_ADMITTED: (
+        *(Table.CLASSIFY, Table.BORDER, Table.BORDER_TO),
+        *(Table.DIRECT_FROM, Table.DIRECT_TO, Table.DIRECT_JOINED),
+    ),
     Reason.PORT_SECURITY: (Table.PORT_SECURITY,),
     Reason.UNKNOWN_ADDRESS: (Table.RESOLVE, Table.ENTER, Table.ENTER_FIT),
     Reason.NO_CONNECTION: (

@@ -45,7 +45,7 @@ ZONE_OF_TRANSLATED = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
 """The zone of translated connections: before a policy the sender's, after a policy the receiver's."""
 
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
-_OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
+OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
 """The state of expired fragments that leave a tracker; no other packet has it."""
 _JUDGED = (
     (Table.EGRESS_RULES, Table.EGRESS_ADMIT, Table.GATEWAY, ZONE_OF_SENDER),
@@ -68,7 +68,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
     for eth_type in IP_TYPES:
         yield flow(Table.EGRESS, 50, match(eth_type=eth_type), to_rules)
     for table in _AFTER_TRACKERS:
-        yield flow(table, FIRST, match(**_OVERDUE), b"")
+        yield flow(table, FIRST, match(**OVERDUE), b"")
     for rules, admit, onward, zone in _JUDGED:
         remember = clone(ct(commit=True, zone=zone))
         yield flow(rules, 6000, match(**INVALID), b"")

@@ -10,7 +10,7 @@ import click
 from plait.cli.commands import given, refuse_given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
-from plait.lab import directory
+from plait.lab import directory, rack
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
@@ -96,6 +96,7 @@ def lab(ctx: click.Context) -> None:
     is_flag=True,
     help="Add a DNS server, a CA, an HTTPS proxy on h1, and a laptop; implies --cluster.",
 )
+@click.option("--evpn", is_flag=True, help="Add a rack with FRR and one machine; implies --cluster.")
 @click.option("--no-agents", is_flag=True, help="Do not start the agents; start them yourself.")
 @click.option(
     "--controllers",
@@ -115,6 +116,7 @@ def up(
     hidden: int,
     docker: bool,
     internet: bool,
+    evpn: bool,
     no_agents: bool,
     controllers: int,
 ) -> None:
@@ -123,11 +125,15 @@ def up(
         refuse_given("outside", "hidden", "v6_underlay", "no_agents", "controllers", beside="--internet")
         require(*PROGRAMS)
         cluster = True
+    if evpn:
+        refuse_given("hidden", "v6_underlay", "internet", "controllers", beside="--evpn")
+        cluster = True
     if controllers and (cluster or encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
     made = Lab.up(
         name,
-        hosts=hosts,
+        hosts=hosts + 1 if evpn and hosts > 0 else hosts,
+        rack=evpn,
         store=store or ("etcd" if cluster else "sqlite"),
         underlay_mtu_bytes=underlay_mtu,
         v6_underlay=v6_underlay,
@@ -147,9 +153,11 @@ def up(
         if not controllers:
             made.enable_host_uplink()
         if docker:
-            start_engines(made.hosts.values(), AS_INSTALLED)
+            start_engines(made.members.values(), AS_INSTALLED)
         if internet:
             start_internet(made)
+        if evpn:
+            rack.start_rack(made)
         made.journal.keep()
     except BaseException:
         made.down()
@@ -167,6 +175,12 @@ def up(
     if internet:
         lines.append(
             f"*.example.com is h1, which has a proxy; *.example.net is {FAR!r}; {LAPTOP!r} is a client"
+        )
+    if evpn:
+        *_, last = made.hosts.values()
+        lines.append(
+            f"{last.name} is a rack at {last.address} in AS {rack.ASN}; "
+            f"its {rack.MACHINE!r} has {' and '.join(rack.ADDRESSES)} in VNI {rack.VNI}"
         )
     lines.append(f"next: eval $(plait lab env --name {made.name})")
     _printer().answer({"name": made.name, "hosts": list(made.hosts), "store": made.settings.store_url}, lines)
@@ -200,19 +214,26 @@ def down(name: str | None, everything: bool) -> None:
     _printer().answer([{"name": each} for each in gone], (f"lab {each} is gone" for each in gone))
 
 
-@lab.command(epilog=examples("plait lab demo"))
+@lab.command(epilog=examples("plait lab demo", "plait lab demo evpn"))
+@click.argument("topic", type=click.Choice(["evpn"]), required=False)
 @_new_name
 @click.option(
     "--controllers",
     type=click.IntRange(2, 9),
     help="Run this many controllers instead of an agent on each host.",
 )
-def demo(name: str | None, controllers: int | None) -> None:
-    """Demonstrate Plait on three hosts in a temporary lab, and verify each step."""
+def demo(topic: str | None, name: str | None, controllers: int | None) -> None:
+    """Demonstrate Plait on three hosts in a temporary lab, and verify each step.
+
+    With 'evpn', the third host is a rack with FRR.
+    """
     from plait.lab.demo.__main__ import main as play
+    from plait.lab.demo.__main__ import with_rack
 
     require()
-    click.get_current_context().exit(play(name, controllers))
+    if topic is not None:
+        refuse_given("controllers", beside=topic)
+    click.get_current_context().exit(play(name, controllers) if topic is None else with_rack(name))
 
 
 @lab.command("list", epilog=examples("plait lab list"))

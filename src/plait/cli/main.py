@@ -69,7 +69,6 @@ _CORE_COMMANDS = {
     "why": ("operations.diagnose.why", "Would a connection pass, and which rule decides?"),
     "who": ("operations.diagnose.who", "Who may reach a port, and by which rule?"),
     "connectivity-test": ("operations.diagnose.connectivity", "Test all pairs of hosts with real packets."),
-    "bgp": ("operations.cluster.reach", "BGP neighbors and routes of this host."),
     "audit": ("operations.diagnose.audit", "Look for leaked or missing claims in the store."),
     "bundle": ("cli.diagnose.bundle", "Write an archive for support, without secrets."),
     "cni": ("cli.cluster.cni", "Networks for containerd, Kubernetes and podman up to 4.4."),
@@ -97,7 +96,7 @@ _CORE_HEADINGS = {
     "Load balancing and external access": (
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),
     ),
-    "Hosts and daemons": ("host", "store", "config", "api", "agent", "controller", "gossip", "bgp"),
+    "Hosts and daemons": ("host", "store", "config", "api", "agent", "controller", "gossip"),
 }
 _FOR_DOCKER = (
     *("cluster", "host", "docker", "application", "network", "proxy", "http", "device"),

@@ -380,7 +380,11 @@ class ConnectionCheck:
         addresses = [
             f"{address} in network {self._stored.name_of('network', net)!r}" for net, address in path.hops
         ]
-        return f"no port has the address {' or '.join(addresses)}"
+        reason = f"no port has the address {' or '.join(addresses)}"
+        networks = (self._stored.networks.get(id) for id, _ in path.hops)
+        if path.router is None and any(network and network.is_shared for network in networks):
+            reason += ", and BGP does not announce it; a quiet machine beyond the border may still answer"
+        return reason
 
     @cached_property
     def _ports_by_address(self) -> Mapping[tuple[str, str], Sequence[Port]]:

@@ -11,6 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.foreign import ForeignEndpoint, read_beyond
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.stand_ins import is_stand_in
 from plait.diagnose.targets import Target, resolve
@@ -18,7 +19,7 @@ from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import AddressPair, Endpoint, Entity, Health, LiveHost, Port, Subnet
+from plait.model.entities import AddressPair, Endpoint, Entity, Health, Port, Subnet
 from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
@@ -31,14 +32,6 @@ from plait.store.relations import ports_of_backends
 from plait.store.view_loader import SnatAddressesSource, flow_sources
 
 E = TypeVar("E", bound=Entity)
-
-
-class ForeignEndpoint(msgspec.Struct, frozen=True):
-    """An endpoint in a rack or another cluster, which the store does not have, and the host behind its
-    VTEP."""
-
-    endpoint: Endpoint
-    host: LiveHost
 
 
 class AgentKnowledge(msgspec.Struct, frozen=True):
@@ -87,6 +80,10 @@ class QuestionRecords:
         resolved = await resolve(self.reading, self.store, project, sender, target)
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
+        if resolved.address:
+            beyond = await read_beyond(self.store, self.stored, sender)
+            self._foreign_endpoints += tuple(beyond.endpoints)
+            self.stored.learned += tuple(beyond.learned)
         for foreign in self._foreign_endpoints_at(self.stored.networks, [resolved.address]):
             note = f"{resolved.address} is behind VTEP {foreign.host.vtep}, which is treated as a Plait host"
             return msgspec.structs.replace(resolved, note=note)

@@ -4,6 +4,7 @@ Little is read (`question.py`), so it takes as long in a network of ten thousand
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from plait.diagnose import confined, remedy
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
+from plait.diagnose.foreign import read_beyond
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.missing_address import missing_address
@@ -20,9 +22,11 @@ from plait.diagnose.service import Served, ServiceCheck, backend_addresses
 from plait.diagnose.stand_ins import StandInLookup, is_stand_in
 from plait.diagnose.targets import Entrance, Target, entrance_of, no_common_version
 from plait.diagnose.to_outside import Leaving
-from plait.intent.errors import IntentError
+from plait.intent.errors import IntentError, NotFound
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
+from plait.model.checks import Invalid
 from plait.model.docker import unfiltered_note
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
@@ -139,15 +143,53 @@ async def why(
     Raises NotFound, Invalid, NoAddress, StoreError.
     """
     ends = Ends(store, project, knowledge, lookup=StandInLookup(store, project))
-    pairs = await ends.pairs(
-        source,
-        target,
-        addresses=(question.from_address, question.to_address),
-        outside=lambda sender, name: _outside_target(sender, name, question),
-    )
+    try:
+        pairs = await ends.pairs(
+            source,
+            target,
+            addresses=(question.from_address, question.to_address),
+            outside=lambda sender, name: _outside_target(sender, name, question),
+        )
+    except (NotFound, Invalid):
+        with suppress(NotFound, Invalid):
+            address = str(spelling.address(source))
+            for port in await PortLookup(store, project).ports(target):
+                if verdict := await _from_foreign(QuestionRecords(store), address, port, question):
+                    return verdict
+        raise
     answers = [await _judge_pair(await ends.records(pair.sender), pair, target, question) for pair in pairs]
     shown = min(answers, key=lambda verdict: not verdict.passes)
     return replace(shown, notes=(*shown.notes, *ends.notes([verdict.reason for verdict in answers])))
+
+
+async def _from_foreign(
+    records: QuestionRecords, address: str, port: Port, question: Question
+) -> WhyVerdict | None:
+    """Judge a connection from beyond the border; None if no foreign machine can send from that address."""
+    await records.read_ports([port])
+    stored = records.stored
+    vteps = (await read_beyond(records.store, stored, port)).vteps_of(address)
+    targets = [ip for ip in stored.ips_of(port) if (":" in ip) == (":" in address)]
+    if question.to_address is not None:
+        targets = [ip for ip in targets if ip == str(spelling.address(question.to_address))]
+    if not vteps or not targets:
+        return None
+    for network in list(stored.networks):
+        if await records.holders(network, address):
+            return None
+    attempt = first_packet(address, targets[0], question.protocol, question.number)
+    arrival = ConnectionCheck(stored, await records.unready()).arrive(port, attempt)
+    return WhyVerdict(
+        stored,
+        source=Port(id="foreign", name="foreign", network=port.network, mac=port.mac, project=port.project),
+        target=port,
+        attempt=attempt,
+        reason=arrival.reason,
+        denial=(arrival.judgement, attempt) if arrival.is_denied else None,
+        notes=(
+            f"{address} counts as a machine behind VTEP {' or '.join(vteps)}, whose own rules are unknown",
+        ),
+    )
 
 
 async def _judge_pair(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:

@@ -43,11 +43,17 @@ _SOURCE = "self-checks"
 
 
 class SelfChecks(Part):
-    """`load` reads the options anew, as the next start of the agent would. It raises ConfigError."""
+    """`load` reads the options anew, as the next start of the agent would.
+
+    `overruled` returns the faults of options without effect. Both raise ConfigError.
+    """
 
     only_observes = True
 
-    def __init__(self, engine: Engine, load: Callable[[], Config]) -> None:
+    def __init__(
+        self, engine: Engine, load: Callable[[], Config], overruled: Callable[[], list[Fault]] = list
+    ) -> None:
+        self._overruled = overruled
         self._engine = engine
         self._load = load
         self._listings: Listings = {}
@@ -76,13 +82,14 @@ class SelfChecks(Part):
     async def _examine(self) -> list[tuple[str, Fault]]:
         try:
             facts = await gather_local(self._load(), self._engine.view.all(LiveHost), self._database)
+            of_options = [("options", fault) for fault in self._overruled()]
         except ConfigError as refusal:
             return [("options", OPTIONS_REFUSED.quoting(refusal, after="its options are invalid, "))]
         except Exception as error:  # A broken host may answer anything, and the agent has to go on.
             return [("options", CHECKS_FAILED(error=error))]
         facts.listings = self._listings
         findings = await findings_of(CHECKS, facts)
-        return [(check, finding.fault) for check, finding in findings if not finding.is_advice]
+        return of_options + [(check, finding.fault) for check, finding in findings if not finding.is_advice]
 
 
 def _has_notices(notices: socket.socket) -> bool:

@@ -183,6 +183,11 @@ FEATURES = (
             ),
         ),
     ),
+    Feature(
+        "border",
+        (RECORDS, VIEW, SOURCES, PARTS, API, OPENINGS, REMOVAL),
+        (Command("bgp", "BGP EVPN to racks and other clusters.", "Hosts and daemons", before="gossip"),),
+    ),
     Feature("domains", (VIEW, OPTIONS)),
     Feature("plugins", (VIEW, PARTS, OPTIONS, DIAGNOSIS)),
     Feature(

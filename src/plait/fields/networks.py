@@ -24,8 +24,7 @@ class NetworkFields:
     )
     export_targets: tuple[str, ...] = table.route_targets(
         "export",
-        "Announce routes with this BGP route target; repeatable. '' uses the target that follows from the "
-        "VNI.",
+        "Share the network by announcing routes with this BGP route target; repeatable, '' for none.",
     )
     enabled: bool = option(
         True,

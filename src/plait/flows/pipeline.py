@@ -54,6 +54,7 @@ The agent gets packets that a router can't forward (ROUTE, NEIGHBOUR, LOCAL) or 
 next link (EXIT, NEIGHBOUR, ENTER_FIT, ENCAPSULATE), and informs the sender. A route with one next hop goes
 to NEIGHBOUR at once.
 Tunnels from a confined host pass SCREEN after CLASSIFY (`apps/screen.py`).
+Packets of racks and other clusters pass the tables named BORDER (`features/border/flows.py`).
 RESOLVE sends ARP and ND on to L2 where ports have unknown addresses (`apps/flooding.py`).
 L2 sends packets of a service chain to CHAIN, and on to a function's port. They return as new packets, which
 PORT_SECURITY sends to CHAIN again, or to CHAIN_END and L2.
@@ -88,6 +89,7 @@ class Table(IntEnum):
     SCREEN = 1
     PEERS = 2
     HOST = 3
+    BORDER = 4
     PORT_SECURITY = 5
     CHAIN_END = 6
     DIRECT_FROM = 7
@@ -97,6 +99,7 @@ class Table(IntEnum):
     ANSWER = 11
     ANSWER_ND = 12
     PLUGIN_EGRESS = 13
+    BORDER_TO = 14
     SERVICE = 15
     BACKEND = 16
     SLOT = 17
@@ -105,9 +108,12 @@ class Table(IntEnum):
     EGRESS = 20
     EGRESS_RULES = 21
     EGRESS_ADMIT = 22
+    BORDER_BACKEND = 23
+    BORDER_SLOT = 24
     GATEWAY = 25
     ROUTE = 26
     NEXT_HOP = 27
+    BORDER_FLOOD = 28
     EXIT = 30
     EXIT_NEW = 31
     LEAVE = 32
@@ -151,6 +157,12 @@ class Table(IntEnum):
     AFFINITY = 120
     REMEMBER = 121
 
+
+USUALLY_EMPTY: Final = (
+    *(Table.SCREEN, Table.BORDER, Table.BORDER_TO),
+    *(Table.BORDER_BACKEND, Table.BORDER_SLOT, Table.BORDER_FLOOD),
+)
+"""The tables that most hosts don't use, and that therefore have no flow for a miss."""
 
 UNFOLLOWED: Final = (Table.MIRROR,)
 """The tables of copies that neither traces nor observations follow."""
@@ -234,10 +246,10 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.CLASSIFY,
         "which network is it in, and did it come from an endpoint or from another host?",
         "in_port vlan_vid tun_id tun_src eth_src eth_dst arp_op arp_tpa icmpv6_type icmpv6_code nw_ttl"
-        f" nd_target ipv6_dst udp_src udp_dst {_IP_FIELDS}",
+        f" tun_ipv6_src nd_target ipv6_dst udp_src udp_dst {_IP_FIELDS}",
         (
             *(Table.PEERS, Table.HOST, Table.PORT_SECURITY, Table.ROUTE, Table.EXIT, Table.ENTER, Table.L2),
-            *(Table.DIRECT_FROM, Table.ANSWER, Table.MIRROR, Table.SCREEN),
+            *(Table.DIRECT_FROM, Table.ANSWER, Table.MIRROR, Table.SCREEN, Table.BORDER),
         ),
         "drop: an unknown port, or a network that has no part here",
     ),
@@ -261,6 +273,13 @@ PIPELINE: tuple[Declaration, ...] = (
         f"in_port arp_op arp_tpa nd_target icmpv6_type tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.ANSWER, Table.LEAVE, Table.UNTRACKED, Table.INGRESS_RULES, Table.DELIVER),
         "drop: no endpoint of this host has the address",
+    ),
+    _declare(
+        Table.BORDER,
+        "may a machine beyond the cluster's border send this?",
+        f"reg0 eth_src arp_op arp_spa arp_tpa nd_target nw_ttl {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (Table.ANSWER, Table.BORDER_TO, Table.L2),
+        "drop: it has a source of this cluster, or is of a kind that does not cross the border",
     ),
     _declare(
         Table.PORT_SECURITY,
@@ -305,7 +324,7 @@ PIPELINE: tuple[Declaration, ...] = (
         f" nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
         (
             *(Table.RESOLVE, Table.ANSWER, Table.PLUGIN_EGRESS, Table.SERVICE),
-            *(Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK),
+            *(Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK, Table.BORDER_FLOOD),
         ),
         "on to SERVICE; but ARP, ND and router discovery without an answer end here",
     ),
@@ -329,6 +348,13 @@ PIPELINE: tuple[Declaration, ...] = (
         f"in_port reg4 ip_frag {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.PLUGIN_EGRESS, Table.SERVICE),
         "drop: the plugin's flows are incomplete",
+    ),
+    _declare(
+        Table.BORDER_TO,
+        "from beyond the border: to which endpoint, service or subnet?",
+        f"reg0 eth_dst arp_op icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
+        (Table.BORDER_BACKEND, Table.ROUTE, Table.L2, Table.DELIVER),
+        "drop: its receiver is not shared, or not on this host",
     ),
     _declare(
         Table.SERVICE,
@@ -388,6 +414,20 @@ PIPELINE: tuple[Declaration, ...] = (
         "on to GATEWAY: the connection is known",
     ),
     _declare(
+        Table.BORDER_BACKEND,
+        "has a foreign client's connection a backend? A new one gets a slot",
+        f"ct_state reg0 {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (Table.BORDER_SLOT, Table.NEIGHBOUR),
+        "drop: the service has no backend for this port on this host",
+    ),
+    _declare(
+        Table.BORDER_SLOT,
+        "to which of this host's backends?",
+        "reg10 reg11 eth_type",
+        (Table.NEIGHBOUR,),
+        "drop: the service has no backend",
+    ),
+    _declare(
         Table.GATEWAY,
         "is it for a router?",
         f"ct_state reg0 eth_dst nw_ttl {_ADDRESSES} {_IP_FIELDS}",
@@ -407,6 +447,13 @@ PIPELINE: tuple[Declaration, ...] = (
         f"reg9 reg11 {_ADDRESSES} {_IP_FIELDS}",
         (Table.NEIGHBOUR, Table.TRANSPORT),
         "drop: the next hop is unknown",
+    ),
+    _declare(
+        Table.BORDER_FLOOD,
+        "copy a request without an answer to the foreign VTEPs, within the port's limit",
+        "in_port",
+        (),
+        "drop: its network has no foreign VTEP",
     ),
     _declare(
         Table.EXIT,
@@ -490,7 +537,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.NEIGHBOUR,
         "which MAC has the next hop?",
-        f"reg0 reg2 reg10 reg12 reg13 reg14 reg15 metadata {_IP_FIELDS}",
+        f"ct_state reg0 reg2 reg10 reg12 reg13 reg14 reg15 metadata {_IP_FIELDS}",
         (Table.NEIGHBOUR, Table.L2, Table.ASK),
         "the sender gets an ICMP error: no endpoint has the address",
     ),
@@ -578,14 +625,14 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.TRANSPORT,
         "by which tunnel, and does it fit?",
-        f"ct_state reg0 reg2 {_IP_FIELDS}",
+        f"ct_state reg0 reg2 reg3 ipv4_src ipv6_src {_IP_FIELDS}",
         (Table.TRANSPORT, Table.ENCAPSULATE),
         "drop: the network's transport is not ready",
     ),
     _declare(
         Table.ENCAPSULATE,
         "out to the other host; the sender of a packet that is too large gets an ICMP error",
-        "reg2 reg3 tun_dst tun_ipv6_dst eth_type",
+        "ct_state reg2 reg3 tun_dst tun_ipv6_dst eth_type",
         (),
         "output to the tunnel",
     ),

@@ -67,7 +67,7 @@ def join(hosts: Sequence[LabHost], *, settings: Settings, journal: Journal) -> N
             make_nat(host, settings=settings, journal=journal)
             end, at = WAN, namespace_before(host, settings)
         ends = f"peer name {end} netns {at} mtu {mtu}"
-        if settings.provider and settings.encryption:
+        if settings.provider and not settings.has_underlay_bridge:
             ends += f" address {host.mac}"
         lines.append(f"link add {host.name} netns {settings.fabric} mtu {mtu} type veth {ends}")
     netns.ip_batch(lines, journal=journal.path)
@@ -86,7 +86,7 @@ def join(hosts: Sequence[LabHost], *, settings: Settings, journal: Journal) -> N
             checksums_off=settings.without_offload(UNDERLAY_LINK),
         )
         netns.ip_batch(["link set lo up", f"link set {UNDERLAY_LINK} up"], namespace=host.namespace)
-        if settings.encryption:
+        if not settings.has_underlay_bridge:
             continue  # The link is the kernel's own.
         # The switch takes frames from the link, but the kernel does, too: it would answer ARP for the bridge
         # with the link's MAC, and other hosts would send their tunnels past the switch.

@@ -58,6 +58,7 @@ class LabHost:
         self.namespace = settings.namespace(self.name)
         self.directory = directory / self.name
         self.address = settings.underlay_address(index)
+        self.is_rack = settings.rack and index == settings.hosts
         self.mac = f"02:ee:00:00:{index >> 8:02x}:{index & 255:02x}"
         self.switch = Switch(
             self.name, namespace=self.namespace, rundir=self.directory / "ovs", journal=journal
@@ -80,7 +81,7 @@ class LabHost:
             f"fail_mode=standalone other_config:disable-in-band=true "
             f"-- add-port {OUTSIDE_BRIDGE} {OUTSIDE_LINK}"
         )
-        if self._settings.encryption:
+        if not self._settings.has_underlay_bridge:
             return outside.removeprefix("-- ") if self._settings.outside else ""
         bridge = (
             f"add-br {UNDERLAY_BRIDGE} -- set bridge {UNDERLAY_BRIDGE} datapath_type={datapath} "
@@ -276,7 +277,7 @@ class LabHost:
     def _give_underlay_address(self) -> None:
         address = f"{self.address}/{self._settings.underlay_prefix_length}"
         nodad = " nodad" if self._settings.v6_underlay else ""
-        if self._settings.encryption:
+        if not self._settings.has_underlay_bridge:
             lines = [f"addr replace {address} dev {UNDERLAY_LINK}{nodad}"]
             if self._settings.nat_address(self.index):
                 lines.append(f"route replace default via {NAT}")

@@ -92,6 +92,10 @@ class Journal:
         yield from self._outliving(f"{host}/state/relay-*")
         yield from self._outliving(f"{host}/state/host-ports.pid")
 
+    def speakers(self, host: str = "*") -> Iterator[ProcessId]:
+        """Yield the GoBGP daemons that agents have started; they are like resolvers."""
+        yield from self._outliving(f"{host}/*.bgp/pid")
+
     def _outliving(self, files: str) -> Iterator[ProcessId]:
         for path in self.path.parent.glob(files):
             with contextlib.suppress(OSError, ValueError):
@@ -118,7 +122,7 @@ class Journal:
         for process in processes:
             process.id.wait_gone(10)
         # Agents have ended, so none starts another.
-        for each in (*self.resolvers(), *self.relays()):
+        for each in (*self.resolvers(), *self.relays(), *self.speakers()):
             each.signal(signal.SIGKILL)
             each.wait_gone(10)
         present = [name for name in self.namespaces() if Path("/run/netns", name).exists()]

@@ -88,6 +88,7 @@ class Lab:
         provider: bool = False,
         cluster: bool = False,
         offload: bool = False,
+        rack: bool = False,
         persistent: bool = False,
     ) -> "Lab":
         """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py), and `provider`
@@ -128,11 +129,13 @@ class Lab:
             are_nat_ports_random=are_nat_ports_random,
             provider=provider,
             cluster=cluster,
+            rack=rack,
             offload=is_in_kernel and (offload or os.environ.get("PLAIT_LAB_OFFLOAD") == "on"),
         )
         require(*(("wg", "wireguard-go", "nft") if wanted.encryption else ()))
         require(*(("nft",) if wanted.provider else ()))
         require(*(("iptables",) if wanted.hidden else ()))
+        require(*(("gobgpd", "vtysh") if wanted.rack else ()))
         require(*(("etcd",) if wanted.store == "etcd" else ()))
         directory = directories.claim(name)
         with socket.create_server(("127.0.0.1", 0)) as entrance:
@@ -191,6 +194,11 @@ class Lab:
             self._frontend = None
 
     @property
+    def members(self) -> dict[str, LabHost]:
+        """The hosts without the rack."""
+        return {name: host for name, host in self.hosts.items() if not host.is_rack}
+
+    @property
     def outside(self) -> Outside:
         """The network beyond the hosts' uplinks."""
         if not self.settings.outside:
@@ -224,10 +232,10 @@ class Lab:
 
         Raises LabError with the last log line of one that ended.
         """
-        for host in self.hosts.values():
+        for host in self.members.values():
             if host.agent is None and not host.is_agentless:
                 host.start_agent(**options)
-        self.wait_ready(*self.hosts, timeout_s=timeout_s)
+        self.wait_ready(*self.members, timeout_s=timeout_s)
 
     def wait_ready(self, *hosts: str, timeout_s: float = 30) -> None:
         """Wait until the agents of `hosts` report that all is well and other hosts know them.
@@ -285,7 +293,7 @@ class Lab:
 
     def differences(self) -> dict[str, list[str]]:
         """By host, where the agent, a fresh compile and the switch do not agree; empty when they all do."""
-        audits = {name: host.ask("audit") for name, host in self.hosts.items()}
+        audits = {name: host.ask("audit") for name, host in self.members.items()}
         found = {
             name: [
                 *audit["differences"],

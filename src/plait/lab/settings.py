@@ -24,6 +24,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     another port to each host. `provider`: whether the fabric is the hosts' gateway (`provider.py`).
     `cluster`: whether hosts are configured as by `plait cluster init`.
     `offload`: whether the switches offload their flows to tc, in software.
+    `rack`: whether the last host is a rack, which runs FRR instead of an agent (`rack.py`).
     Addresses of the underlay are the same in every lab: each has a fabric of its own.
     """
 
@@ -46,6 +47,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     provider: bool = False
     cluster: bool = False
     offload: bool = False
+    rack: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")
@@ -81,6 +83,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def without_offload_unless_fast(self, *devices: str) -> tuple[str, ...]:
         """Return the same for devices whose large packets never reach the switch if there is a fast path."""
         return () if self.fast_path else self.without_offload(*devices)
+
+    @property
+    def has_underlay_bridge(self) -> bool:
+        """Whether hosts have their address on a bridge, as the userspace datapath needs for plain tunnels."""
+        return not self.encryption or (self.rack and self.datapath == USERSPACE)
 
     @property
     def fabric(self) -> str:

@@ -134,7 +134,8 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     (`bridge_mappings`), in the VLAN `vlan`, or untagged if that is None. Hosts without that uplink reach it
     by the first of `other_segments` that they have an uplink to; equipment outside of Plait joins the
     segments. `qos` applies to its ports that have none of their own. `import_targets` and `export_targets`:
-    its route targets in BGP, such as `65000:5000`; the default follows from its VNI.
+    its route targets in BGP, such as `65000:5000`, by which it is shared with racks and other clusters.
+    `derives_target`: it is from before version 0.3, so the reach plane `evpn` opens it to racks as AS:VNI.
 
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that
@@ -167,6 +168,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     is_host_routed: bool = False
     reaches_metadata: bool = False
     is_unfinished: bool = False
+    derives_target: bool = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -199,6 +201,11 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
         check_mtu(self.mtu_bytes)
         for target in (*self.import_targets, *self.export_targets):
             checks.route_target(target)
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether its owner lets it cross the cluster's border."""
+        return bool(self.import_targets or self.export_targets)
 
     @property
     def transport_choice(self) -> TransportChoice:
@@ -684,6 +691,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """Its own link-local addresses, which its endpoints reach by the host uplink."""
     commit: str = ""
     """The commit that its agent was built from. Agents before 0.3.0 report none."""
+    border: str = ""
+    """Its address for BGP and plain VXLAN, if it has a BGP neighbour."""
 
     @property
     def needs_schema(self) -> int:

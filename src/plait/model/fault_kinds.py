@@ -379,10 +379,21 @@ NO_REMOTE_NAMES = FaultKind(
     subject="{container}",
     layout=WITHOUT_REMEDY,
 )
+OVERRULED_OPTION = _warning(
+    "option-overruled",
+    "option {option} in {file} has no effect, because {other_file} sets it",
+    "remove it from the first file{details}",
+    subject="{option}",
+)
 EVPN_ENCRYPTED = _warning(
     "evpn-encrypted",
-    "it encrypts, so it can't reach racks and routers by EVPN",
-    "remove evpn from option reach, or use a cluster without encryption",
+    "it encrypts, so it can't reach racks and routers by the reach plane evpn",
+    "remove evpn from option reach, and name them with 'plait bgp add'",
+)
+DERIVED_TARGET = _warning(
+    "evpn-derived-target",
+    "racks can join {networks} by the derived route target AS:VNI",
+    "run 'plait network share NETWORK --target AS:VNI' or 'plait network unshare NETWORK'",
 )
 
 # -- the path between two hosts

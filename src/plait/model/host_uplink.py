@@ -12,8 +12,9 @@ from collections.abc import Iterable
 from ipaddress import IPv4Network, ip_address, ip_network
 from typing import NamedTuple
 
+from plait.model.border import BGP_PORT
 from plait.model.checks import Invalid
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import LiveHost, Network, Transport
 from plait.model.policy import Protocol
 
 PHYSICAL = "plait-host"
@@ -117,7 +118,12 @@ def tunnel_ports(hosts: Iterable[LiveHost]) -> tuple[int, ...]:
     Endpoints may not connect to them, nor send GRE: with its host's address an endpoint could send packets
     into any network.
     """
-    return tuple(sorted({port for host in hosts for port in (*host.ports.values(), *host.sends_also_to)}))
+    ports: set[int] = set()
+    for host in hosts:
+        ports.update(host.ports.values(), host.sends_also_to)
+        if host.border:
+            ports.add(Transport.VXLAN.standard_port)
+    return tuple(sorted(ports))
 
 
 def addresses_of(host: LiveHost | None) -> set[str]:
@@ -126,6 +132,8 @@ def addresses_of(host: LiveHost | None) -> set[str]:
 
 
 def is_closed(hosts: Iterable[LiveHost], protocol: Protocol, address: str, port: int) -> bool:
-    """Return whether a connection goes to these hosts' tunnel ports, or past the host on the private link."""
+    """Return whether a connection goes to these hosts' tunnels or BGP, or past the host's private link."""
+    if protocol is Protocol.TCP and port == BGP_PORT and any(host.border for host in hosts):
+        return True
     is_tunnel = protocol is Protocol.UDP and port in tunnel_ports(hosts)
     return is_tunnel or (is_private(address) and address != GATEWAY[version_of(address)])

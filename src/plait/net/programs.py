@@ -74,6 +74,14 @@ def connected(*command: str) -> Iterator[socket.socket]:
                 child.kill()
 
 
+def launch_daemon(*command: str, log: Path) -> Child:
+    """Start another's daemon in its own session, without our environment and its secrets. Raises OSError."""
+    with log.open("ab") as output:
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True, env={}
+        )
+
+
 def launch(*command: str, descriptors: Collection[int] = ()) -> Child:
     """Start one of Plait's modules in its own session, where Ctrl-C does not reach it. Raises OSError."""
     return subprocess.Popen(

@@ -10,6 +10,6 @@ objects.py     the flags, `list`, `show` and `delete` that follow from an object
 lists.py       the parameters of every list: filters and order (selection.py), pages, --watch
 
 project/       a project's objects: networks, ports, routers, security groups, services
-cluster/       hosts, their keys, the store, gossip and BGP
+cluster/       hosts, their keys, the store and gossip
 diagnose/      questions: status, trace, why, who, flows, audit
 """

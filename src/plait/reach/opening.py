@@ -24,6 +24,7 @@ from plait.reach.watch import WatchReach
 from plait.store.api import Store
 
 if TYPE_CHECKING:
+    from plait.reach.evpn.plane import EvpnReach
     from plait.reach.gossip.plane import GossipReach
 
 
@@ -80,6 +81,7 @@ class Opened:
     public_key: str = ""
     declare_whole: Callable[[], None] = lambda: None
     gossip: "GossipReach | None" = None
+    evpn: "EvpnReach | None" = None
     screen: HostScreen = field(default_factory=HostScreen)
 
 
@@ -118,7 +120,8 @@ def _open_all(chosen: Sequence[Plane], options: PlaneOptions) -> Opened:
         )
     public_key = "".join(each.public_key for each in opened.values())
     gossip = opened[Plane.GOSSIP].gossip if Plane.GOSSIP in opened else None
-    return Opened(joined, options.living, inspect, appear, public_key, gossip=gossip)
+    evpn = opened[Plane.EVPN].evpn if Plane.EVPN in opened else None
+    return Opened(joined, options.living, inspect, appear, public_key, gossip=gossip, evpn=evpn)
 
 
 def _open_gossip(options: PlaneOptions) -> Opened:
@@ -163,7 +166,9 @@ def _open_evpn(options: PlaneOptions) -> Opened:
         on_gone=options.on_gone,
         refusals=options.refusals(Plane.EVPN),
     )
-    return Opened(plane, plane.living, {"bgp neighbours": plane.neighbours, "bgp routes": plane.routes})
+    return Opened(
+        plane, plane.living, {"bgp neighbours": plane.neighbours, "bgp routes": plane.routes}, evpn=plane
+    )
 
 
 def _open_watch(options: PlaneOptions) -> Opened:

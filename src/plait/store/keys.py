@@ -337,6 +337,9 @@ listed = KeyPattern[str, str, str, str]("listed/{network}/{subject}/{port}/{host
 """A port that has an unclaimed address or MAC, for on-demand lookup; under a lease of its host's agent."""
 LISTED = listed.prefix()
 
+foreign = KeyPattern[str, str]("foreign/{segment}/{host}")
+"""The machines or prefixes that a host has learned by BGP for a network or router; under a lease."""
+
 # -- Observations and connectivity tests
 
 observation = KeyPattern[int]("observation/{number}")

@@ -13,6 +13,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from plait.model.applications import Application
+from plait.model.border import BorderReport
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
@@ -229,6 +230,7 @@ _CORE = (
     RecordKind(keys.reach.pattern, BUNDLED),
     RecordKind(keys.announced.pattern, BUNDLED),
     RecordKind(keys.LISTED + "{what}", LOCAL | BUNDLED),
+    RecordKind(keys.foreign.pattern, LOCAL | BUNDLED, BorderReport),
     RecordKind(keys.problems.pattern, LOCAL | BUNDLED),
     RecordKind(keys.observed.pattern, LOCAL),
 

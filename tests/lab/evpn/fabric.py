@@ -2,9 +2,11 @@
 
 from functools import partial
 
-from tests.support.daemons.frr import Rack
+from msgspec.structs import replace
+from tests.support.daemons.frr import RoutingRack
 from tests.support.daemons.gobgp import HostGobgp
 
+from plait.intent.lookup.network_view import touched
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
@@ -22,7 +24,7 @@ class Fabric:
         clients, reflector = [lab.host(name).address for name in ("h1", "h2", "h3", "h5")], lab.host("h4")
         self.reflector = HostGobgp(reflector, clients, reflects=True)
         self.daemons = {name: HostGobgp(lab.host(name), [reflector.address]) for name in ("h1", "h2")}
-        self.rack, self.leaf = (Rack(lab.host(name), [reflector.address]) for name in ("h3", "h5"))
+        self.rack, self.leaf = (RoutingRack(lab.host(name), [reflector.address]) for name in ("h3", "h5"))
         for daemon in (self.reflector, *self.daemons.values()):
             daemon.start()
         for rack in (self.rack, self.leaf):
@@ -31,7 +33,10 @@ class Fabric:
             lab.host(name).start_agent(reach="evpn")
         lab.wait_ready(*self.daemons)
         self.reflector.wait_established(4)
-        self.vni = lab.network("blue", "10.0.0.0/24", "fd00:10::/64").vni
+        # As an earlier release has stored it: the rack relies on its derived target.
+        blue = replace(lab.network("blue", "10.0.0.0/24", "fd00:10::/64"), derives_target=True)
+        lab.frontend.run(lambda intent: intent.store.commit([], [touched(blue)]))
+        self.vni = blue.vni
         self.rack.segment(self.vni, "10.0.0.254/24", "fd00:10::fe/64")
         self.web = lab.endpoint("web", network="blue", host="h1")
         self.db = lab.endpoint("db", network="blue", host="h2")
@@ -41,6 +46,7 @@ class Fabric:
         addresses = (f"10.0.0.{number}/24", f"fd00:10::{number:x}/64")
         container = self.lab.plain_endpoint(name, "h3", mac=mac, addresses=addresses)
         self.rack.plug(container, self.vni)
+        self.rack.learn(container)
         return container
 
     def macs(self) -> str:

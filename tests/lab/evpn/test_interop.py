@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 from tests.lab.evpn.fabric import Fabric, assert_talk
+from tests.lab.observe.conftest import plait
 
 from plait.agent.api.calls import CallFailed
 from plait.flows.pipeline import Table
@@ -67,6 +68,15 @@ def test_a_rack_of_frr_and_hosts_talk_both_ways_until_the_rack_withdraws(fabric:
     assert_explained(web, racked, fabric.rack.host.address)
     racked.delete()
     wait_until(lambda: not leads_to(web.host, RACK_MAC, fabric.rack.host.address), "h1 forgets it")
+
+
+def test_a_quiet_machine_is_reached_and_the_status_names_the_derived_target(fabric: Fabric) -> None:
+    addresses = "10.0.0.120/24", "fd00:10::120/64"
+    quiet = fabric.lab.plain_endpoint("quiet", "h3", mac="02:aa:00:00:00:20", addresses=addresses)
+    fabric.rack.plug(quiet, fabric.vni)
+    assert_talk(fabric.web, quiet)
+    quiet.delete()
+    assert "racks can join 1 network (blue)" in plait(fabric.lab, "status")[1]
 
 
 def assert_explained(sender: Endpoint, racked: Endpoint, vtep: str) -> None:

@@ -71,7 +71,7 @@ async def test_a_restart_hears_all_again_without_a_change_of_anything() -> None:
         # From the first moment everything is awaited that a fresh start finds on the way only.
         await until(lambda: bool(host.store.asked))
         awaited = {name for name in host.engine.gate.awaited if not name.startswith("reach")}
-        assert len(awaited) == 3 + 5 + 4 + 2 + 1
+        assert len(awaited) == 4 + 5 + 4 + 2 + 1
         await host.settled()
         assert host.known() == before.known()
     assert not dirty - {Key("port", "p")}

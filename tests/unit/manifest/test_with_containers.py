@@ -81,6 +81,8 @@ STORIES = {
     """,
     "topology": f"""
         network set shop_back --mtu 1300 --title Back
+        network share shop_back --target 65000:100
+        network unshare shop_back
         subnet set f2581894ef3e4025 --dns 192.0.2.53
         subnet create 10.5.0.0/24 --network shop_back --name more
         network create office --subnet 10.3.0.0/24
@@ -166,7 +168,7 @@ CHANGE_NO_PROJECT = (
     *("api token", "cluster", "controller", "gossip keys", "host add", "host rotate-key", "store", "proxy"),
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
-    "host confine",
+    *("host confine", "bgp"),
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),

@@ -18,6 +18,7 @@ from plait.agent.options.option import (
     Option,
     declared,
     given_values,
+    overruled_options,
     refuse_unknown,
     resolve,
 )
@@ -27,6 +28,8 @@ from plait.agent.options.switch import SwitchOptions
 from plait.agent.options.underlay import DirectOptions, EncryptionOptions
 from plait.features import OPTIONS, Hook
 from plait.model.entities import Transport
+from plait.model.fault_kinds import OVERRULED_OPTION
+from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.model.segments import DirectLink
 from plait.model.topology import span
@@ -204,6 +207,15 @@ def sources(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
         others=OF_THE_COMMAND_LINE,
     )
     return {name: where.partition(" ")[2] for name, (_, where) in given.items()}
+
+
+def overruled(file: Path | None = None, environment: Mapping[str, str] = os.environ) -> list[Fault]:
+    """Return a fault for each option that has no effect, because another file sets it. Raises ConfigError."""
+    faults = []
+    for name, first, later in overruled_options(Config, _config_files(file, environment)):
+        hint = "; 'plait bgp add' turns EVPN on" if name == "reach" else ""
+        faults.append(OVERRULED_OPTION(option=name, file=first, other_file=later, details=hint))
+    return faults
 
 
 def _config_files(file: Path | None, environment: Mapping[str, str]) -> list[Path]:

@@ -6,10 +6,11 @@ A default may name other options in braces: `unix:{ovs_rundir}/db.sock`.
 
 import math
 import tomllib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, dataclass, fields
 from enum import Enum
+from itertools import pairwise, product
 from pathlib import Path
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
@@ -114,6 +115,20 @@ def resolve(
     given = given_values(config, flags=flags, environment=environment, files=files, others=others, read=read)
     values = {name: _parse(options[name], value, source) for name, (value, source) in given.items()}
     return config(**_with_defaults(options, values, facts))
+
+
+def overruled_options(config: type[Any], files: Sequence[Path]) -> Iterator[tuple[str, Path, Path]]:
+    """Yield each option that a later file gives another value, with both files. Raises ConfigError."""
+    contents = {file: read_toml(file) for file in files}
+    for declaration, (first, later) in product(declared(config), pairwise(files)):
+        name = declaration.name
+        if name not in contents[first] or name not in contents[later] or declaration.option.first_file_wins:
+            continue
+        in_force = _parse(declaration, contents[later][name], f"in {later}")
+        with suppress(ConfigError):  # The value is never used, so it may be any.
+            if _parse(declaration, contents[first][name], f"in {first}") == in_force:
+                continue
+        yield name, first, later
 
 
 def given_values(

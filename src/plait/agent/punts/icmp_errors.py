@@ -25,6 +25,7 @@ from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Tunnels, Uplinks
 from plait.model.view.view import SERVICE, View
+from plait.net.vswitch.border import BORDER_OFPORT
 from plait.wire.icmp import IcmpError, icmp_error, too_big
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
 from plait.wire.offender import Offender, offender
@@ -127,6 +128,8 @@ def _is_for_all(view: View, about: Offender, gateway: RouterInterface) -> bool:
 
 
 def _is_tunnel(view: View, ofport: int) -> bool:
+    if ofport == BORDER_OFPORT:
+        return True
     tunnels = view.get(Tunnels, "")
     return tunnels is not None and any(ofport in tunnels.all_of(transport) for transport in Transport)
 

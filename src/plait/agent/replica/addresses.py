@@ -77,10 +77,11 @@ class HeldAddresses:
         held |= {fixed.address for fixed, _ in self._of_removed_ports() if fixed.subnet == subnet}
         return {address for address in held if keys.address(subnet, address) not in self._records.items}
 
-    def choose(self, subnet: Subnet, preferred: Sequence[str]) -> str | None:
-        """Return the address for a new port; None if the host holds none."""
+    def choose(self, subnet: Subnet, preferred: Sequence[str], foreign: Collection[str] = ()) -> str | None:
+        """Return the address for a new port, which is not `foreign`; None if the host holds none."""
         pool, used = addresses.space(subnet), self._usage.get(subnet.id, _Usage()).used
         free = {address for address in self.free(subnet.id) if addresses.number(address) in pool}
+        free.difference_update(foreign)
         if former := [address for address in preferred if address in free]:
             return former[0]
         if not self._shares_addresses:

@@ -186,14 +186,17 @@ class OwnPorts(Part):
         for subnets in candidate_subnets(spec, view):
             if subnets[0].is_autonomous:
                 autonomous.append(subnets[0].id)
-            elif (held := self._choose_address(spec, subnets)) is None:
+            elif (held := self._choose_address(spec, subnets, view.foreign)) is None:
                 return None
             else:
                 chosen.append(held)
         return replace(spec, addresses=tuple(chosen), subnets=tuple(autonomous))
 
-    def _choose_address(self, spec: PortSpec, subnets: Sequence[Subnet]) -> str | None:
-        held = next(filter(None, (self.addresses.choose(subnet, spec.preferred) for subnet in subnets)), None)
+    def _choose_address(
+        self, spec: PortSpec, subnets: Sequence[Subnet], foreign: Collection[str]
+    ) -> str | None:
+        choices = (self.addresses.choose(subnet, spec.preferred, foreign) for subnet in subnets)
+        held = next(filter(None, choices), None)
         # An auxiliary port leaves the spare addresses to containers, unless it can't get another.
         return None if spec.is_auxiliary and held not in spec.preferred and not self.replica.outage else held
 

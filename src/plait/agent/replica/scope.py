@@ -58,6 +58,8 @@ def named_by_object(thing: Entity) -> Iterator[str]:
         yield from of_network(thing.project, thing.network)
     if isinstance(thing, Network) and thing.vrf is not None:
         yield keys.vrf.prefix(thing.vrf)
+    if isinstance(thing, Network) and thing.is_shared:
+        yield keys.foreign.prefix(thing.id)
     for needed in kind_of(type(thing)).needs(thing):
         key = needed.replace(keys.PORTS, keys.NETWORKS, 1)
         for folder in filter(key.startswith, _FOLDERS):

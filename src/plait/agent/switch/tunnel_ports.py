@@ -173,6 +173,8 @@ class TunnelPorts(DevicePart):
             own_ports = {tunnel.port for tunnel in existing} | {
                 collector.port for collector in existing_collectors(vswitch)
             }
+            if vswitch.has_border:
+                own_ports.add(Transport.VXLAN.standard_port)
             taken = in_use(ports - own_ports)
         self._collectors.leave_to_others(taken)
         for tunnel in wanted:

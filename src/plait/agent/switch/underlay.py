@@ -138,36 +138,43 @@ class UnderlayNeighbours(UnderlayPart):
             if vteps and self._next_hop is not None:
                 vteps = {self._next_hop}
             if vteps:
-                self._resolve(vteps)
-                await self._probe(self._device)
+                await resolve_next_hops(self._address, self._device, vteps)
 
-    def _resolve(self, vteps: Iterable[str]) -> None:
-        """Send an empty datagram to the discard port (RFC 863), so that the kernel resolves the next hop."""
-        family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
-        # The address may be gone for a moment, while the switch restarts; a host may be unreachable.
-        with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
-            sender.bind((self._address, 0))
-            for vtep in vteps:
-                with suppress(OSError):
-                    sender.sendto(b"", (vtep, DISCARD_PORT))
 
-    async def _probe(self, device: str) -> None:
-        """A kernel that knows a neighbour already does not ask: have it probe all of them
-        (ip-neighbour(8)).
-        """
-        listed = await _run_ip("-j", "neigh", "show", "dev", device)
-        try:
-            neighbours = msgspec.json.decode(listed or "[]", type=list[_Neighbour])
-        except msgspec.DecodeError as error:
-            log.warning("ip neigh says what is no list of neighbours", reason=str(error))
-            return
-        lines = [
-            f"neigh replace {neighbour.dst} lladdr {neighbour.lladdr} dev {device} nud probe"
-            for neighbour in neighbours
-            if neighbour.is_learned
-        ]
-        if lines:
-            await _run_ip("-force", "-batch", "-", stdin="\n".join(lines))
+async def resolve_next_hops(address: str, device: str, vteps: Iterable[str]) -> None:
+    """Make the kernel ask for the next hops of VTEPs, from a local address at a device."""
+    _resolve(address, vteps)
+    await _probe(device)
+
+
+def _resolve(address: str, vteps: Iterable[str]) -> None:
+    """Send an empty datagram to the discard port (RFC 863), so that the kernel resolves the next hop."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    # The address may be gone for a moment, while the switch restarts; a host may be unreachable.
+    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
+        sender.bind((address, 0))
+        for vtep in vteps:
+            with suppress(OSError):
+                sender.sendto(b"", (vtep, DISCARD_PORT))
+
+
+async def _probe(device: str) -> None:
+    """A kernel that knows a neighbour already does not ask: have it probe all of them
+    (ip-neighbour(8)).
+    """
+    listed = await _run_ip("-j", "neigh", "show", "dev", device)
+    try:
+        neighbours = msgspec.json.decode(listed or "[]", type=list[_Neighbour])
+    except msgspec.DecodeError as error:
+        log.warning("ip neigh says what is no list of neighbours", reason=str(error))
+        return
+    lines = [
+        f"neigh replace {neighbour.dst} lladdr {neighbour.lladdr} dev {device} nud probe"
+        for neighbour in neighbours
+        if neighbour.is_learned
+    ]
+    if lines:
+        await _run_ip("-force", "-batch", "-", stdin="\n".join(lines))
 
 
 async def _run_ip(*arguments: str, stdin: str = "") -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from plait.agent.options.config import Config, load
+from plait.agent.options.config import Config, load, overruled
 from plait.agent.options.last_valid import load_or_last_valid
 from plait.agent.options.option import ConfigError, declared
 from plait.cli import interrupts
@@ -63,7 +63,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     from plait.net.unix_socket import SocketUnusable
     from plait.store.api import StoreError
 
-    extensions = _extensions(config, partial(load, flags, file=config_file))
+    extensions = _extensions(config, partial(load, flags, file=config_file), config_file)
     log.configure(level=config.log_level, format=config.log_format)
     guard_imports()
     if refusal is not None:
@@ -86,7 +86,9 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
         run_again()
 
 
-def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Extension]":
+def _extensions(
+    config: Config, load_again: Callable[[], Config], file: Path | None = None
+) -> "list[Extension]":
     """Return what is built on the agent: features, frontends, and the doctor's checks."""
     from plait.cli.cluster.frontends import frontends
     from plait.doctor import member
@@ -96,7 +98,7 @@ def _extensions(config: Config, load_again: Callable[[], Config]) -> "list[Exten
     if config.self_checks:
         from plait.doctor.self_checks import SelfChecks
 
-        extensions.append(lambda driver: [SelfChecks(driver.engine, load_again)])
+        extensions.append(lambda driver: [SelfChecks(driver.engine, load_again, partial(overruled, file))])
     return extensions
 
 

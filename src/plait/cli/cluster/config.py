@@ -8,7 +8,7 @@ from typing import Any, TypedDict
 
 import click
 
-from plait.agent.options.config import DEFAULT_FILE, Config, load, sources
+from plait.agent.options.config import DEFAULT_FILE, Config, load, overruled, sources
 from plait.agent.options.option import HIDDEN, ConfigError, declared
 from plait.cli.commands import local_command
 from plait.cli.session import DEFAULTS, Session, socket_option
@@ -48,6 +48,8 @@ def show(session: Session, names: tuple[str, ...], changed: bool) -> None:
     rows = {row["name"]: row for row in _of_commands(session)}
     try:
         rows |= {row["name"]: row for row in _of_agent() if row["name"] not in rows}
+        for fault in overruled():
+            session.warn(fault.text)
     except ConfigError as error:
         raise click.ClickException(str(error)) from None
     wanted = [name.lower().replace("-", "_") for name in names] or list(rows)

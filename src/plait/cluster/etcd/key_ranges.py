@@ -7,6 +7,7 @@ OF_MANAGERS = (
     keys.ADMITTED,
     keys.POOL,
     keys.ROOT + "api/",
+    keys.ROOT + "bgp/",
     keys.REKEY,
     keys.ROOT + "observation/",
     keys.SEALED,

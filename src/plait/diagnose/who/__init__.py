@@ -7,6 +7,7 @@ outside.py  clients that come by floating IPs, published ports and routed IPv6
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
+from plait.diagnose.foreign import read_beyond
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
@@ -38,7 +39,8 @@ async def who(store: Store, project: str, ref: str, only: TrafficFilter) -> list
 
 
 async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reachers:
-    stored, senders = await _read_surroundings(store, port)
+    reading, senders = await _read_surroundings(store, port)
+    stored = reading.stored
     statuses = await port_statuses(store, list(stored.ports.values()))
     unready = {
         id: reason
@@ -47,6 +49,10 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     }
     if port.id in unready:
         return Reachers(port=port, stored=stored, reason=unready[port.id])
+    beyond = await read_beyond(store, stored, port)
+    for foreign in beyond.endpoints:
+        reading.stranger(foreign.endpoint, foreign.host)
+        senders.append(stored.ports[foreign.endpoint.port])
     check = ConnectionCheck(stored, unready)
     notes = [unfiltered_note(port)] if port.foreign_networks else []
     if down := sum(sender.id in unready and sender.project == port.project for sender in senders):
@@ -54,6 +60,8 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")
+    if vteps := sorted({vtep for vteps in beyond.senders.values() for vtep in vteps}):
+        notes.append(f"it is shared by EVPN: machines behind {', '.join(vteps)} count as clients outside")
     senders = [sender for sender in senders if sender.id not in unready]
     inside = sources(stored, check, port, senders, only)
     for feature in FEATURE_DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
@@ -63,13 +71,13 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
             if only.number in (None, number) and any(reaching):
                 visitors = "everybody" if site.clients is None else ", ".join(site.clients) or "devices"
                 notes.append(f"the proxy brings the visitors of {site.name} to tcp {number}: {visitors}")
-    outside = await clients(store, stored, check, port, only)
+    outside = await clients(store, stored, check, port, only, foreign=beyond.senders)
     return Reachers(
         port=port, stored=stored, sources=tuple(inside), outside=tuple(outside), notes=tuple(notes)
     )
 
 
-async def _read_surroundings(store: Store, port: Port) -> tuple[Stored, list[Port]]:
+async def _read_surroundings(store: Store, port: Port) -> tuple[ViewReader, list[Port]]:
     """Return the records around a port, and the other ports of the networks that are joined with its own."""
     reading = ViewReader(store)
     await reading.hosts()
@@ -81,4 +89,4 @@ async def _read_surroundings(store: Store, port: Port) -> tuple[Stored, list[Por
     senders = {member.network: member for member in ports}.values()
     await reading.endpoints(await reading.surroundings(senders, WITH_VRFS))
     await reading.groups({group for member in ports for group in member.groups})
-    return reading.stored, [member for member in ports if member.id != port.id]
+    return reading, [member for member in ports if member.id != port.id]

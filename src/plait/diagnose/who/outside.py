@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from ipaddress import ip_network
+from itertools import product
 from typing import NamedTuple
 
 from plait.diagnose.connection import ConnectionCheck, first_packet
@@ -49,9 +50,18 @@ class _IngressPath(NamedTuple):
 
 
 async def clients(
-    store: Store, stored: Stored, check: ConnectionCheck, port: Port, only: TrafficFilter
+    store: Store,
+    stored: Stored,
+    check: ConnectionCheck,
+    port: Port,
+    only: TrafficFilter,
+    *,
+    foreign: Iterable[str] = (),
 ) -> list[Clients]:
-    """Return the clients of every ingress path. `only` has the port's own numbers, not published ones."""
+    """Return the clients of every ingress path. `only` has the port's own numbers, not published ones.
+
+    `foreign`: the prefixes beyond the cluster's border.
+    """
     rules = [rule for rule in stored.rules.values() if rule.group in port.groups]
     sets = {rule.address_group for rule in rules}
     named = [
@@ -81,13 +91,19 @@ async def clients(
         ):
             continue
         for prefix, without, passing in _allowed_prefixes(
-            named, inner.family, partial(allowed_from, ingress, inner)
+            named, _EVERYBODY[inner.family], partial(allowed_from, ingress, inner)
         ):
             admitted.append(Clients(prefix, without, address, len(ingress.addresses) > 1, passing))
     for gateway, address in _from_own_host(stored, port):
         inner = first_packet(gateway, address, Protocol.ICMP, 0)
         if passing := allowed_from(_IngressPath([address]), inner, gateway):
             admitted.append(Clients(str(ip_network(gateway)), (), address, False, passing))
+    for whole, address in product(foreign, port.ips):
+        if span(whole).version == span(address).version:
+            inner = first_packet(address, address, Protocol.ICMP, 0)
+            judge = partial(allowed_from, _IngressPath([address]), inner)
+            for prefix, without, passing in _allowed_prefixes(named, whole, judge):
+                admitted.append(Clients(prefix, without, address, False, passing))
     return admitted
 
 
@@ -166,11 +182,10 @@ async def _first_reaching_address(
 
 
 def _allowed_prefixes(
-    named: Iterable[str], family: int, allowed_from: Callable[[str], tuple[Allowed, ...]]
+    named: Iterable[str], everybody: str, allowed_from: Callable[[str], tuple[Allowed, ...]]
 ) -> Iterator[tuple[str, tuple[str, ...], tuple[Allowed, ...]]]:
     """Yield the prefixes from which something passes, each with those in it that are treated otherwise."""
-    everybody = _EVERYBODY[family]
-    inner = _nest_prefixes({everybody, *(prefix for prefix in named if span(prefix).version == family)})
+    inner = _nest_prefixes({everybody, *(prefix for prefix in named if span(everybody).covers(span(prefix)))})
     clients = {prefix: _first_outside(prefix, parts) for prefix, parts in inner.items()}
     passing = {prefix: allowed_from(client) if client else () for prefix, client in clients.items()}
 

@@ -120,9 +120,10 @@ def asked_networks(view: View) -> frozenset[str]:
     """Return the networks whose endpoints the host should look up on demand.
 
     A gateway host watches its routers' networks in full, because it must monitor every host that uses it for
-    egress.
+    egress. All hosts watch a shared network, because its border must know all members' addresses.
     """
-    marked = frozenset(view.members("reach", ReachMode.ASK))
+    networks = (view.get(Network, id) for id in view.members("reach", ReachMode.ASK))
+    marked = frozenset(network.id for network in networks if network and not network.is_shared)
     own = (router for router in view.all(Router) if marked and view.host in gateway_hosts(router))
     return marked - {each.network for router in own for each in view.topology.served_by(router.id)}
 

@@ -2,18 +2,19 @@
 ports as of the same network record."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 import msgspec
 
 from plait.intent.errors import Stale
 from plait.intent.lookup import names
+from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import decode, encode
 from plait.model.entities import AddressPair, Network, Subnet
 from plait.model.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import KeyAt, Put, Revision, Snapshot, Store
-from plait.store.reads import portions, with_revisions
+from plait.store.reads import portions, readable, with_revisions
 
 _ATTEMPTS = 8
 _AT_ONCE = 50
@@ -35,6 +36,8 @@ class NetworkView:
     unchanged: KeyAt
     revisions: Mapping[str, Revision]
     """Revisions of the subnets' own records, by subnet id."""
+    foreign: Mapping[str, str] = field(default_factory=dict)
+    """The addresses that BGP announces in a shared network, each with its VTEP."""
 
 
 async def load(store: Store, project: str, ref: str) -> NetworkView:
@@ -45,7 +48,7 @@ async def load(store: Store, project: str, ref: str) -> NetworkView:
     for _ in range(_ATTEMPTS):
         network, _revision = await names.resolve(store, Network, project, ref)
         if (view := _view(network.id, await store.snapshots(_prefixes(network.id)))) is not None:
-            return view
+            return await _with_foreign(store, view)
     raise Stale(f"network {ref!r} changes too often to be read", "try again")
 
 
@@ -58,7 +61,7 @@ async def load_all(store: Store, project: str, refs: Sequence[str]) -> dict[str,
         found = dict(zip(prefixes, await store.snapshots(prefixes), strict=True))
         for ref, id in zip(some, ids, strict=True):
             view = _view(id, [found[prefix] for prefix in _prefixes(id)])
-            views[ref] = view or await load(store, project, ref)
+            views[ref] = await (_with_foreign(store, view) if view else load(store, project, ref))
     return views
 
 
@@ -70,6 +73,20 @@ async def load_subnet(store: Store, project: str, ref: str) -> tuple[Subnet, Net
     if subnet is None:
         raise names.not_found(Subnet, project, ref)
     return subnet, view
+
+
+async def foreign_machines(store: Store, network: str) -> list[ForeignMac]:
+    """Return the machines that any host has learned by BGP in a network (an id), sorted."""
+    reports = readable(BorderReport, (await store.snapshot(keys.foreign.prefix(network))).items)
+    machines = {machine for report in reports for machine in report.macs}
+    return sorted(machines, key=lambda machine: (machine.mac, machine.vtep, machine.ips))
+
+
+async def _with_foreign(store: Store, view: NetworkView) -> NetworkView:
+    if not view.network.is_shared:
+        return view
+    machines = await foreign_machines(store, view.network.id)
+    return replace(view, foreign={ip: machine.vtep for machine in machines for ip in machine.ips})
 
 
 def _prefixes(network: str) -> list[str]:

@@ -100,6 +100,7 @@ class ViewReader:
         self.stored.ports[endpoint.port] = Port(
             id=endpoint.port,
             name=endpoint.port,
+            project=self.stored.networks[endpoint.network].project,
             network=endpoint.network,
             mac=endpoint.mac,
             addresses=tuple(addresses),

@@ -106,6 +106,7 @@ class Networks(NamedObjects[Network]):
                 vrf=vrf,
                 title=title,
                 is_unfinished=is_unfinished,
+                derives_target=False,
                 **carried,
             )
             alone = await refuse_taken_segments(self.store, network)
@@ -171,6 +172,21 @@ class Networks(NamedObjects[Network]):
             return await self._update(ref, wanted, check=self._check_internal)
         wanted |= await self._on_segments(ref, segments)
         return await self._update(ref, wanted, check=self._check_segments)
+
+    async def share(self, ref: str, targets: Sequence[str]) -> Network:
+        """Let a network cross the cluster's border by exactly these route targets; none closes it.
+
+        Raises NotFound, Invalid.
+        """
+
+        async def check(network: Network) -> None:
+            if targets and network.physical is not None:
+                problem = f"network {network.name!r} is on the physical network {network.physical!r}"
+                raise Invalid(problem, "share an overlay network")
+
+        both = tuple(dict.fromkeys(targets))
+        wanted = {"import_targets": both, "export_targets": both, "derives_target": False}
+        return await self._update(ref, wanted, check=check)
 
     async def move(self, ref: str, segments: tuple[str, ...]) -> Network:
         """Put a network on these segments, or with none into tunnels, wherever it is now.

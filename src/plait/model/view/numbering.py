@@ -6,7 +6,7 @@ The same view and the same numbers before give the same numbers after.
 
 from collections.abc import Iterable, Iterator
 
-from plait.model.entities import Network
+from plait.model.entities import LiveHost, Network
 from plait.model.external import HostSnatAddresses
 from plait.model.numbers import Space, assign
 from plait.model.policy import Group
@@ -126,7 +126,7 @@ def _logs_wanted(view: View) -> Iterator[str]:
 
 
 def _shared_zones_wanted(view: View) -> Iterator[str]:
-    """Yield the owners of shared zones: SNAT addresses, published services, and gateway routers."""
+    """Yield the owners of shared zones: SNAT addresses, published services, gateway routers, the border."""
     for each in view.all(HostSnatAddresses):
         yield f"exit/{each.network}"
         yield f"published/{each.network}"
@@ -134,6 +134,8 @@ def _shared_zones_wanted(view: View) -> Iterator[str]:
     for router in view.all(Router):
         if router.gateway is not None and view.host in router.gateway.hosts:
             yield f"router/{router.id}"
+    if (here := view.get(LiveHost, view.host)) is not None and here.border:
+        yield from (f"border/{network}" for network in view.sets("services"))
 
 
 _SPACES = (
@@ -142,7 +144,7 @@ _SPACES = (
     Numbering({"service"}, SERVICE, SERVICES, _services_wanted),
     Numbering({"service", "backends at address"}, CHECK, CHECKS, _checks_wanted),
     Numbering({"logging", "group"}, LOG, LOGS, _logs_wanted),
-    Numbering({"exit", "router"}, SHARED_ZONE, SHARED_ZONES, _shared_zones_wanted),
+    Numbering({"exit", "router", "host", "service"}, SHARED_ZONE, SHARED_ZONES, _shared_zones_wanted),
 )
 
 

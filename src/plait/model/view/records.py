@@ -347,7 +347,7 @@ class Number(msgspec.Struct, frozen=True, gc=False):
     conjunction   id of "security group or address group@rank of a rule"
     zone          conntrack zone, by the port whose connections are in it
     shared zone   conntrack zone, by the owner of its connections: "exit/network",
-                  "published/network" (those of services), "router/id"
+                  "published/network" (those of services), "router/id", "border/network"
     service       of a port of a service: "service/protocol/number"
     mapping       (no number) a NAT mapping that exists, or is not flushed yet: see `apps/mappings.py`
     meter         OpenFlow meter id, by the owner and direction of the rate limit: "port/id/ingress", …

@@ -220,4 +220,5 @@ def believed(host: LiveHost, confinement: Confinement) -> LiveHost:
         addresses=(),
         public_addresses=(),
         site_ports=(),
+        border="",
     )

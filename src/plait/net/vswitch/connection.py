@@ -18,6 +18,7 @@ from plait.model.tunnels import Tunnel
 from plait.net import netlink
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
+from plait.net.vswitch.border import plan_border
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
 from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
@@ -26,6 +27,7 @@ from plait.net.vswitch.plan import PlugPlan, correction, plan_bridge, plan_plug,
 from plait.net.vswitch.report import Report
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
 from plait.net.vswitch.types import (
+    BORDER_PORT,
     KERNEL,
     USERSPACE,
     Attachment,
@@ -260,6 +262,19 @@ class Vswitch:
         async with self._writing:
             if operations := plan_collectors(self._index, self._bridge(), collectors):
                 await self._settle(operations)
+
+    async def make_border(self, address: str | None) -> str:
+        """Keep the border's tunnel port at a local address, or remove it. Return the port's error, or ""."""
+        async with self._writing:
+            if operations := plan_border(self._index, self._bridge(), address):
+                await self._settle(operations)
+        port = self._index.interfaces.get(BORDER_PORT)
+        return "" if port is None else port.error or ""
+
+    @property
+    def has_border(self) -> bool:
+        """Whether the switch has that port."""
+        return BORDER_PORT in self._index.interfaces
 
     def collector_ports(self) -> dict[str, Interface]:
         """The ports of these tunnels, by `Collector.id`."""

@@ -18,6 +18,8 @@ bookkeeping behind the frame, an Ethernet header and two VLAN tags. If a device 
 3.1 loses every frame that does not fit, and logs nothing.
 """
 
+BORDER_PORT = "plait-border"
+"""The tunnel port to racks and other clusters, which carries none of the cluster's own tunnels."""
 GRE_OVER_IPV6 = "ip6gre"
 """An interface type of Open vSwitch; see `tunnels.py`."""
 _TRANSPORTS = {**{str(each): each for each in Transport}, GRE_OVER_IPV6: Transport.GRE}
@@ -284,7 +286,7 @@ class Interface:
     def tunnel(self) -> Tunnel | None:
         """The kind of tunnel that it is a port for; None if it is for something else."""
         transport = _TRANSPORTS.get(self.type)
-        if transport is None or self.collector is not None:
+        if transport is None or self.collector is not None or self.name == BORDER_PORT:
             return None
         port = self.options.get("dst_port", "")
         return Tunnel(transport, int(port) if port.isdecimal() else transport.standard_port)

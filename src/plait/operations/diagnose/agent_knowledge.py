@@ -6,7 +6,8 @@ from ipaddress import ip_address
 from msgspec import convert
 
 from plait.agent.api.calls import CallFailed
-from plait.diagnose.question import NOTHING, AgentKnowledge, ForeignEndpoint
+from plait.diagnose.foreign import ForeignEndpoint
+from plait.diagnose.question import NOTHING, AgentKnowledge
 from plait.model.codec import decode
 from plait.model.entities import Endpoint, LiveHost
 from plait.model.view.records import PeerStates, RemotePrefix

@@ -3,7 +3,7 @@
 from functools import partial
 
 from plait.agent.api.calls import CallFailed, call
-from plait.apps.catalogue import SPARING
+from plait.apps.catalogue import BORDER, SPARING
 from plait.compile import app_of
 from plait.diagnose.path import Conditions, SimulatedHost
 from plait.diagnose.tracing import TracedPacket, TraceVerdict
@@ -14,13 +14,15 @@ from plait.flows.pipeline import Table
 from plait.flows.trace import SwitchStep, expected_steps, steps_of
 
 TIMEOUT_S = 5.0
+_OF_BORDER = {app.number for app in BORDER}
 
 
 async def switch_agrees(socket: str, verdict: TraceVerdict) -> bool | None:
     """Whether the sender's switch sends its packets along the same path; None if it can't be asked from here.
 
     Packets that the switch translates can't be compared: `ofproto/trace` does not follow them further.
-    Nor can packets that would wait for an endpoint which the host has not asked for yet.
+    Nor can packets that would wait for an endpoint which the host has not asked for yet, or that cross the
+    cluster's border.
     """
     source = verdict.source
     passages = [
@@ -38,7 +40,7 @@ async def switch_agrees(socket: str, verdict: TraceVerdict) -> bool | None:
         except CallFailed:
             return None
         steps = steps_of(str(answer["text"]))
-        if any(table == Table.ASK for table, _, _ in steps):
+        if any(table == Table.ASK or app_of(cookie) in _OF_BORDER for table, _, cookie in steps):
             return None
         if _stored(steps) not in _possible(site, passage):
             return False

@@ -1,18 +1,21 @@
 """`plait network`."""
 
 from collections.abc import Sequence
+from typing import TypedDict
 
 import click
 
 from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.lookup import listing
-from plait.model.entities import Network
+from plait.model.entities import Network, Subnet
 from plait.model.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError
-from plait.operations.results import Columns, Result, Row, Table, detailed, without
+from plait.operations.results import Columns, Result, Row, Table, detailed, tabulated, without
+from plait.store import keys
+from plait.store.reads import read_below
 
 LIST = ListOf(
     NetworkRow,
@@ -118,6 +121,64 @@ async def _lists(intent: Intent, ref: str) -> Row:
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
     return await NETWORKS.named(context, await context.intent.networks.set(network, **settings))
+
+
+@network.operation("share", "plait network share web --target 65000:100")
+@NETWORKS.argument
+@click.option(
+    "--target",
+    "targets",
+    metavar="AS:NUMBER",
+    multiple=True,
+    required=True,
+    help="The BGP route target that both sides import and export; repeatable.",
+)
+async def share(context: Context, network: str, targets: tuple[str, ...]) -> Result[NetworkRow]:
+    """Share a network with racks and other clusters, by the neighbors of 'plait bgp add'.
+
+    The other side needs the same VNI and route target. Traffic with it is not encrypted.
+    """
+    shared = await context.intent.networks.share(network, targets)
+    context.warn(
+        f"traffic of {shared.name!r} with other sides is plain VXLAN (VNI {shared.vni}), not encrypted"
+    )
+    for subnet in await read_below(context.store, Subnet, keys.subnet.prefix(shared.id)):
+        if subnet.pool is None and subnet.ipam is None and not subnet.is_autonomous:
+            remedy = f"run 'plait subnet set {subnet.name} --pool FIRST-LAST'"
+            context.warn(f"both sides may choose the same address of {subnet.prefix}: {remedy}")
+    return await NETWORKS.named(context, shared)
+
+
+@network.operation("unshare", "plait network unshare web")
+@NETWORKS.argument
+async def unshare(context: Context, network: str) -> Result[NetworkRow]:
+    """Stop sharing a network: remove all its route targets, also a derived one."""
+    closed = await context.intent.networks.share(network, ())
+    for router in await listing.routers_on(context.store, closed.id):
+        if router.speaks_bgp:
+            context.warn(
+                f"router {router.name!r} has route targets, and still routes to it across the border"
+            )
+    return await NETWORKS.named(context, closed)
+
+
+class ForeignRow(TypedDict):
+    """A machine of a rack or another cluster, with the addresses that BGP announces for it."""
+
+    mac: str
+    addresses: list[str]
+    vtep: str
+
+
+@network.operation("foreign", "plait network foreign web")
+@NETWORKS.argument
+async def foreign(context: Context, network: str) -> Result[list[ForeignRow]]:
+    """List the machines of racks and other clusters in a shared network."""
+    from plait.intent.lookup.network_view import foreign_machines
+
+    machines = await foreign_machines(context.store, (await context.intent.networks.get(network)).id)
+    rows = [ForeignRow(mac=machine.mac, addresses=[*machine.ips], vtep=machine.vtep) for machine in machines]
+    return tabulated(rows, Columns(("mac", "addresses", "vtep")), of="mac")
 
 
 NETWORKS.plain_delete(

@@ -16,6 +16,11 @@ from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.wrapping import InAny, InOneof, Wrapping
 from plait.store.etcd.quiet_grpc import grpc
 
+END_OF_INIT = 2
+"""WatchEventResponse.PeerEvent.Type: the list of neighbours is complete."""
+NAMELESS = ("", "<nil>", "invalid IP")
+"""The neighbour that GoBGP 3 and 4 report for the routes that were added through their API."""
+
 _PATHS_AT_ONCE = 500
 _EVENTS_AT_ONCE = 1000
 _TIMEOUT_S = 30.0
@@ -48,7 +53,8 @@ VERSIONS = (Version("apipb.GobgpApi", InAny(), 0), Version("api.GoBgpService", I
 class Gobgp:
     """One connection, to be opened before use and closed afterwards. Methods raise GobgpError."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, *, timeout_s: float = _TIMEOUT_S) -> None:
+        self._timeout_s = timeout_s
         self.asn = 0
         self.router_id = ""
         self._address = address
@@ -69,7 +75,9 @@ class Gobgp:
         for version in VERSIONS:
             self._version = version
             try:
-                reply = await self._call("GetBgp", pb.GetBgpResponse)(pb.GetBgpRequest(), timeout=_TIMEOUT_S)
+                reply = await self._call("GetBgp", pb.GetBgpResponse)(
+                    pb.GetBgpRequest(), timeout=self._timeout_s
+                )
             except grpc.aio.AioRpcError as error:
                 if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                     raise self._error(error) from None
@@ -115,7 +123,7 @@ class Gobgp:
             portion = portions.pop()
             request = pb.AddPathStreamRequest(table_type=self._version.first, paths=portion)
             try:
-                await add(iter((request,)), timeout=_TIMEOUT_S)
+                await add(iter((request,)), timeout=self._timeout_s)
             except grpc.aio.AioRpcError as error:
                 if error.code() is not grpc.StatusCode.UNKNOWN:
                     raise self._error(error) from None
@@ -133,7 +141,7 @@ class Gobgp:
         With `counts_advertised`, the daemon walks its whole table for each neighbour.
         """
         request = pb.ListPeerRequest(address=address, enable_advertised=counts_advertised)
-        call = self._stream("ListPeer", pb.ListPeerResponse)(request, timeout=_TIMEOUT_S)
+        call = self._stream("ListPeer", pb.ListPeerResponse)(request, timeout=self._timeout_s)
         try:
             return [reply.peer async for reply in call]
         except grpc.aio.AioRpcError as error:

@@ -26,7 +26,7 @@ from plait.reach.evpn import report
 from plait.reach.evpn.codec import Withdrawal, decode, encode, encode_membership, withdrawal_of
 from plait.reach.evpn.departures import Departures
 from plait.reach.evpn.endpoint_events import EndpointEvents, Listeners
-from plait.reach.evpn.gobgp import Gobgp, GobgpError
+from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp, GobgpError
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.neighbours import LOCAL, RESTART_S, Neighbours, StaleRoutes, is_established
 from plait.reach.evpn.own_routes import OwnRoutes
@@ -43,12 +43,8 @@ from plait.wire.errors import MalformedMessage
 
 log = structlog.get_logger("plait.reach")
 
-_END_OF_INIT = 2
-"""WatchEventResponse.PeerEvent.Type: the list of neighbours is complete."""
 _PORTION = 200
 """The routes processed before other tasks get a turn: about 10 ms."""
-_NAMELESS = ("", "<nil>", "invalid IP")
-"""The neighbour that GoBGP 3 and 4 report for `LOCAL`."""
 
 
 class EvpnReach:
@@ -73,6 +69,8 @@ class EvpnReach:
         self.refusals = refusals or Refusals()
         self.vteps = Vteps(here)
         self.table = Table(self.refusals)
+        self.changed = asyncio.Event()
+        """Set when `table`, `segments` or `is_complete` may have changed."""
         self._address = address
         self._here = here
         self._given = segments
@@ -84,12 +82,12 @@ class EvpnReach:
         self._stale_routes = StaleRoutes(self.table, self.vteps)
         self._departures = Departures(on_gone)
         self._routing = Routing(self.table, self.vteps, segments.learned)
-        self._segments: dict[str, Segment] = {}
+        self.segments: dict[str, Segment] = {}
         self._listeners = Listeners(self._interest_changed)
         self._gobgp: Gobgp | None = None
         self._was_connected = False
         self._is_tried = asyncio.Event()
-        self._is_complete = False
+        self.is_complete = False
         self._has_counted = False
         self._timer: asyncio.TimerHandle | None = None
         self._neighbours = Neighbours()
@@ -126,14 +124,14 @@ class EvpnReach:
 
     @property
     def _importers(self) -> dict[str, Segment | Learner]:
-        return {**self._segments, **self._given.routers}
+        return {**self.segments, **self._given.routers}
 
     # -- this host's side
 
     async def announce(self, *endpoints: Endpoint) -> None:
         """Announce to GoBGP at once, or as soon as it can be reached."""
         self._own.announce(require_own(self._here.name, endpoints))
-        self._departures.returned(self._own.places(endpoints, self._segments))
+        self._departures.returned(self._own.places(endpoints, self.segments))
         await self._is_tried.wait()
         await self._send_changes()
 
@@ -142,7 +140,7 @@ class EvpnReach:
         self._own.withdraw(require_own(self._here.name, endpoints))
         now = asyncio.get_running_loop().time()
         if self._is_alone and self._neighbours.receiving_since > now:
-            self._departures.left(self._own.places(endpoints, self._segments), now)
+            self._departures.left(self._own.places(endpoints, self.segments), now)
         await self._is_tried.wait()
         await self._send_changes()
 
@@ -164,7 +162,7 @@ class EvpnReach:
             if gobgp is None:
                 return
             self.refusals.forget_all("own ")
-            announce, withdraw = self._own.difference(self._segments)
+            announce, withdraw = self._own.difference(self.segments)
             wanted = self._targets()
             wrap, asn = gobgp.wrapping, gobgp.asn
             paths = [encode(route, wrap, withdraw=True) for route in withdraw]
@@ -233,7 +231,7 @@ class EvpnReach:
         for event in events:
             if event.HasField("peer"):
                 peer = event.peer.peer.state
-                if event.peer.type != _END_OF_INIT:
+                if event.peer.type != END_OF_INIT:
                     self._neighbours.update(
                         peer.neighbor_address,
                         is_enabled=gobgp.is_enabled(peer),
@@ -280,7 +278,7 @@ class EvpnReach:
 
         One answer covers all events that arrived before the question.
         """
-        for address in withdrawing.difference(_NAMELESS):
+        for address in withdrawing.difference(NAMELESS):
             if not self._neighbours.is_lost(address):
                 peers = await gobgp.neighbours(address)
                 if any(
@@ -303,7 +301,7 @@ class EvpnReach:
                 self.refusals.forget(f"malformed {route_name(change.key)}")
         if change is None:
             return set()
-        neighbour = LOCAL if path.neighbor_ip in _NAMELESS else path.neighbor_ip
+        neighbour = LOCAL if path.neighbor_ip in NAMELESS else path.neighbor_ip
         if isinstance(change, Withdrawal):
             if neighbour == LOCAL and self._own.ledger.lost(change.key):
                 self._wake.set()  # This host did not withdraw the route: announce it again.
@@ -320,13 +318,13 @@ class EvpnReach:
             self._timer.cancel()
             self._timer = None
         if self._gobgp is None:
-            self._is_complete = False
+            self.is_complete = False
             return
         loop = asyncio.get_running_loop()
         now = loop.time()
-        was_complete, self._is_complete = self._is_complete, self._neighbours.is_complete(now)
+        was_complete, self.is_complete = self.is_complete, self._neighbours.is_complete(now)
         self._changed(self._stale_routes.settle(self._neighbours, now))
-        if self._is_complete and not was_complete:
+        if self.is_complete and not was_complete:
             self._learn(None)
             self._listeners.mark_changed(set())
             if not self._has_counted:
@@ -339,8 +337,9 @@ class EvpnReach:
             self._timer = loop.call_at(deadline, self._check_neighbours)
 
     def _changed(self, spots: set[Spot]) -> None:
+        self.changed.set()
         if spots:
-            if self._own.contest(self.table, self._segments, self.vteps, spots):
+            if self._own.contest(self.table, self.segments, self.vteps, spots):
                 self._wake.set()
             self._listeners.mark_changed(spots)
             self._learn(spots)
@@ -348,7 +347,7 @@ class EvpnReach:
 
     def _learn(self, spots: set[Spot] | None) -> None:
         """Pass changed prefixes to this host's routers."""
-        learned = self._routing.compare(self._given.routers, spots=spots, is_complete=self._is_complete)
+        learned = self._routing.compare(self._given.routers, spots=spots, is_complete=self.is_complete)
         if learned:
             self._given.learn(learned)
 
@@ -365,7 +364,7 @@ class EvpnReach:
             while True:
                 spots, networks = await listener.changed_spots(), listener.networks
                 for event in endpoints.compare(
-                    networks, self._segments, spots=spots, is_complete=self._is_complete
+                    networks, self.segments, spots=spots, is_complete=self.is_complete
                 ):
                     yield event
                 missing = networks - endpoints.in_sync
@@ -374,6 +373,7 @@ class EvpnReach:
                 missed = missing
 
     def _interest_changed(self) -> None:
+        self.changed.set()
         self.table.report_only(self._targets())
         self._route()
         self._wake.set()
@@ -382,7 +382,7 @@ class EvpnReach:
         """Complete the segments anew; called when a network or router has changed, and by `_begin`."""
         if self._gobgp is not None:
             asn = self._gobgp.asn
-            self._segments = {id: segment.completed(asn) for id, segment in self._given.known.items()}
+            self.segments = {id: segment.completed(asn) for id, segment in self._given.known.items()}
             self._listeners.mark_changed(set())
             self._learn(None)
             self._interest_changed()
@@ -397,8 +397,8 @@ class EvpnReach:
 
     def _targets(self) -> Targets:
         """Return the import targets of all networks with listeners, and of routers that learn."""
-        networks = self._listeners.networks & self._segments.keys()
-        segments = [self._segments[network] for network in networks]
+        networks = self._listeners.networks & self.segments.keys()
+        segments = [self.segments[network] for network in networks]
         learned = {target for each in self._given.routers.values() for target in each.imports}
         return frozenset(target for each in segments for target in each.imports) | learned
 

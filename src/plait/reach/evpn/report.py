@@ -7,7 +7,7 @@ import structlog
 
 from plait.reach.evpn.codec import EVPN
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.routes import FloodRoute, Learner, MacRoute, PrefixRoute, Route, Segment
+from plait.reach.evpn.routes import FloodRoute, Learner, MacRoute, PrefixRoute, Route, Segment, public_targets
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 
@@ -56,7 +56,7 @@ def routes(
             "host": vteps.name(route.vtep),
             "vni": route.vni,
             "network": next(taking, None),
-            "targets": sorted(route.targets),
+            "targets": public_targets(route.targets) or sorted(route.targets),
             "distinguisher": route.rd,
             "sequence": route.sequence if isinstance(route, MacRoute) else None,
             "refused": table.refused.get(route.key),

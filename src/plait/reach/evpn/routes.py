@@ -4,6 +4,7 @@ Route targets and distinguishers are text as in router configurations: `65000:50
 """
 
 from collections.abc import Iterable, Iterator
+from hashlib import blake2b
 
 import msgspec
 
@@ -135,23 +136,66 @@ class Learner(msgspec.Struct, frozen=True, kw_only=True):
     imports: Targets
 
 
+_PRIVATE_AS, _PRIVATE_NUMBERS = "65535", 1 << 31
+"""No router has this AS (RFC 7300). The numbers are above all VNIs, because FRR imports *:VNI of any AS."""
+
+
+def private_target(id: str) -> str:
+    """Return the route target that only this cluster's network or router with this id has."""
+    digest = int.from_bytes(blake2b(id.encode(), digest_size=4).digest())
+    return f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS | digest}"
+
+
+def public_targets(targets: Targets) -> list[str]:
+    """Return the targets that are not private, sorted."""
+    parts = (target.partition(":") for target in sorted(targets))
+    return [
+        f"{asn}:{number}" for asn, _, number in parts if asn != _PRIVATE_AS or int(number) < _PRIVATE_NUMBERS
+    ]
+
+
+def is_of_plait(route: Route) -> bool:
+    """Whether a host of any cluster has announced a route, and not a rack."""
+    has_record = isinstance(route, MacRoute) and bool(route.record)
+    return has_record or len(public_targets(route.targets)) < len(route.targets)
+
+
 class Segment(msgspec.Struct, frozen=True, kw_only=True):
-    """A network in BGP: it announces routes with `exports`, and accepts routes with one of `imports`."""
+    """A network in BGP: it announces routes with `exports`, and accepts routes with one of `imports`.
+
+    `private`: see `private_target`. `derives`: it has the derived target even if its owner has named none.
+    `named`: the targets that its owner has named, which `completed` sets.
+    """
 
     vni: int
     transport: Transport = Transport.VXLAN
     exports: Targets = frozenset()
     imports: Targets = frozenset()
     routed: tuple[RoutedSubnet, ...] = ()
+    private: str = ""
+    derives: bool = True
+    named: Targets = frozenset()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a completed segment exchanges routes with others than its own cluster."""
+        return bool(self.imports - {self.private})
 
     def completed(self, asn: int) -> "Segment":
-        """Add the targets that routers derive if none are configured: the AS number's lower half, the VNI.
+        """Add the private target, and the one that routers derive: the AS number's lower half, the VNI.
 
         Import the exported targets, too, because other hosts of the network announce with the same.
         """
         derived = frozenset({f"{asn & 0xFFFF}:{self.vni}"})
-        exports = self.exports or derived
-        return msgspec.structs.replace(self, exports=exports, imports=exports | (self.imports or derived))
+        exports, imports = self.exports, self.imports
+        if not exports and (imports or self.derives):
+            exports = derived
+        if not imports and self.derives:
+            imports = derived
+        if self.private:
+            exports |= {self.private}
+        named = self.exports | self.imports
+        return msgspec.structs.replace(self, exports=exports, imports=exports | imports, named=named)
 
 
 _LAST_NUMBER = 0xFFFF

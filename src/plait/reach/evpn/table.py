@@ -23,12 +23,11 @@ from plait.reach.evpn.routes import (
     Route,
     Segment,
     Targets,
+    is_of_plait,
     routed,
 )
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.refusals import Refusals
-
-"""The prefix of the port ids that are generated for foreign MACs."""
 
 Spot = tuple[str, str]
 """A route target and a MAC or a prefix: where something changed."""
@@ -172,7 +171,7 @@ class Table:
             route.key: route
             for target in segment.imports
             for route in self._macs.get(target, {}).get(mac, {}).values()
-            if self._fits(route, segment)
+            if self._fits(route, network, segment)
         }
         by_vtep: dict[str, list[MacRoute]] = {}
         for route in found.values():
@@ -189,12 +188,16 @@ class Table:
             ranks[claimant] = max(rank, ranks.get(claimant, rank))
         return tuple(claims[max(ranks, key=ranks.__getitem__)]) if claims else ()
 
-    def _fits(self, route: MacRoute, segment: Segment) -> bool:
+    def _fits(self, route: MacRoute, network: str, segment: Segment) -> bool:
         """Whether packets could be exchanged: both ends have to use one VNI and one kind of tunnel."""
         if route.vni != segment.vni:
             reason = f"it has VNI {route.vni}, the network of its route target {segment.vni}: use the same"
         elif route.encapsulation != ENCAPSULATIONS[segment.transport]:
             reason = f"its tunnels are of type {route.encapsulation}, the network's are {segment.transport}"
+        elif segment.named.isdisjoint(route.targets) and _is_of_other_cluster(route, network, segment):
+            reason = (
+                "it is another cluster's, with an equal VNI: run 'plait network share' or 'unshare' on both"
+            )
         else:
             self.accept(route.key)
             return True
@@ -223,6 +226,17 @@ def route_name(key: Key) -> str:
     """Return the name of a route in logs and reports."""
     _, rd, _, mac, address = key
     return " ".join(filter(None, ("route", rd, mac, address)))
+
+
+def _is_of_other_cluster(route: MacRoute, network: str, segment: Segment) -> bool:
+    if segment.private in route.targets:
+        return False
+    if not route.record:
+        return is_of_plait(route)
+    try:  # An agent before version 0.3 has no private targets.
+        return codec.decode(Endpoint, route.record).network != network
+    except Invalid:
+        return False  # `Table._record` reports it.
 
 
 def _without_record(network: str, segment: Segment, routes: Sequence[MacRoute]) -> Endpoint:

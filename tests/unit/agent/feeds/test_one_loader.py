@@ -5,6 +5,7 @@ from tests.pinned.world import World
 from tests.unit.agent.scene import running
 from tests.unit.agent.stored_intent import Host
 
+from plait.features.border.model import BgpNeighbour
 from plait.features.devices.model import Device
 from plait.features.metadata.model import Metadata
 from plait.intent.lookup.reading import read_of_host
@@ -18,7 +19,9 @@ from plait.store import keys
 from plait.store.api import Put, Store
 from plait.store.kinds import all_kinds
 
-FOR_FLOWS = [kind.type for kind in all_kinds() if kind.view_id and kind.type not in (Metadata, Device)]
+FOR_FLOWS = [
+    kind.type for kind in all_kinds() if kind.view_id and kind.type not in (Metadata, Device, BgpNeighbour)
+]
 
 
 @pytest.fixture(scope="module")

@@ -9,6 +9,7 @@ from tests.unit.agent.stored_intent import Host, entry, interface, joined, netwo
 
 from plait.agent.feeds import prefixes
 from plait.agent.feeds.intent import reach_of
+from plait.features.border.records import NEIGHBOURS
 from plait.model import codec
 from plait.model.entities import Network, Port, Subnet
 from plait.model.policy import Action, AddressEntry, Group, Rule
@@ -226,7 +227,7 @@ async def test_feed_does_not_watch_records_that_concern_only_other_hosts() -> No
         await host.settled()
         assert host.watched() == {
             keys.bound.prefix("h1"), keys.HOSTS, keys.network.folder("n1"), keys.router.folder("r"),
-            keys.group.folder("g"), keys.address_group.folder("a"), keys.CONFINED,
+            keys.group.folder("g"), keys.address_group.folder("a"), keys.CONFINED, NEIGHBOURS,
         }  # fmt: skip
         asked, changes = host.store.asked.copy(), host.engine.changes
         theirs = msgspec.structs.replace(port("q", "n2", groups=("h",)), host="h2")

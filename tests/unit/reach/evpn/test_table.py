@@ -97,7 +97,8 @@ def test_a_record_that_is_unreadable_or_of_another_cluster_leaves_mac_and_addres
     )
     for record, refused in ((nonsense, 1), (elsewhere, 0)):
         known = filled(record)
-        (found,) = holders(known)
+        shared = msgspec.structs.replace(RED, named=RED.imports)
+        (found,) = known.endpoints("red", shared, MAC, vteps())
         assert (found.port, found.ips) == ("mac-5000-020000000001", ("10.0.0.1",))
         assert known.refusals.count == bool(known.refusals.text) == refused
         known.remove(record.key)

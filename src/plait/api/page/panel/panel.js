@@ -5,6 +5,7 @@ import { shownName } from "../data/cluster.js";
 import { columnsOf, placer } from "../data/layout.js";
 import { Links, Mark, Message, html, joined, question, selection, useLimit } from "../parts.js";
 import { Facts, factsOf } from "./facts.js";
+import { Foreign } from "./foreign.js";
 import { Traffic } from "./traffic.js";
 import { Who } from "./who.js";
 
@@ -33,6 +34,7 @@ export function Panel({ address, cluster, live, problems, verdict }) {
     <small>${caption}</small>
     <h2>${name}</h2>
     <${Facts} facts=${facts} />
+    ${row?.kind === "network" && !row.external && html`<${Foreign} network=${row} />`}
     ${row?.addresses && html`<${Questions} label=${cluster.label(row)} canSend=${row.kind === "port"} />`}
     ${row?.kind === "port" && [Who, Traffic].map((Section) => html`<${Section} cluster=${cluster} port=${row} />`)}
   </aside>`;

@@ -1,0 +1,172 @@
+"""The agent's parts for the border. Without a neighbour they only wait, and load no code for BGP."""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from plait.agent.api.calls import Handler, NotNow
+from plait.agent.driver import Driver
+from plait.agent.part import Part, SwitchOnly
+from plait.agent.planes import NO_BGP
+from plait.features.border import faults
+from plait.features.border.daemon import Daemon
+from plait.features.border.model import BgpNeighbour, Border
+from plait.features.border.port import BorderPort
+from plait.features.border.reports import BorderReports
+from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records, replacing
+from plait.model.entities import LiveHost, Network, Port, Transport
+from plait.model.faults import Fault
+from plait.model.grants import Confinement
+from plait.model.mesh import Encryption
+from plait.model.routers import Router
+from plait.model.view.records import Change
+from plait.model.view.view import View
+from plait.net.threads import to_its_end
+from plait.net.vswitch.border import BORDER_OFPORT
+from plait.net.vswitch.tunnels import STANDARD_NUMBERS
+from plait.tasks import until_one_ends
+
+if TYPE_CHECKING:
+    from plait.features.border.speaker import Speaker
+    from plait.reach.evpn.plane import EvpnReach
+
+_PLANE_PAUSE_S = 0.25
+"""Between two readings of the plane's table, which also has all endpoints of the cluster."""
+
+
+def _may_cross(view: View, port: Port) -> bool:
+    """Whether a port may use the border's tunnel port, which the fast path does not know."""
+    border, network = view.get(Border, ""), view.get(Network, port.network)
+    if border is None or border.is_of_plane or network is None:
+        return False
+    routers = (view.get(Router, interface.router) for interface in view.topology.interfaces_on(network.id))
+    return network.is_shared or any(router is not None and router.speaks_bgp for router in routers)
+
+
+class HostBorder(Part):
+    """Opens the border when the host gets its first neighbour, and closes it after the last."""
+
+    switch_only = (SwitchOnly(_may_cross, (BORDER, "network", "router", "interface")),)
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self._engine = engine = driver.engine
+        self._vtep = driver.vtep.outside
+        self._plane = driver.planes.evpn
+        self._speaker: Speaker | None = None
+        self._neighbours: list[BgpNeighbour] = []
+        self._neighbours_changed = engine.wakes_on(NEIGHBOUR, "confinement")
+        self._view_changed = engine.wakes_on(
+            *("host", "network", "subnet", "router", "interface", "routes", "station"),
+            *("service", "backend", "backend health"),
+        )
+
+    def describe(self, here: LiveHost) -> LiveHost:
+        border = self._engine.view.get(Border, "")
+        return here if border is None or border.is_of_plane else replace(here, border=self._vtep)
+
+    def handlers(self) -> Mapping[str, Handler]:
+        if self._plane is not None:
+            return {}
+        return {
+            "bgp_neighbours": lambda request: self._running_speaker().neighbour_rows(),
+            "bgp_routes": lambda request: self._running_speaker().route_rows(),
+        }
+
+    def _running_speaker(self) -> "Speaker":
+        if self._speaker is None:
+            raise NotNow(NO_BGP)
+        return self._speaker
+
+    async def run(self) -> None:
+        await self._engine.gate.opened()
+        self._choose_neighbours()
+        while True:
+            await until_one_ends(self._speak() if self._neighbours else self._rest(), self._until_switched())
+
+    async def _until_switched(self) -> None:
+        """Return when the host gets its first neighbour, or loses its last."""
+        had_any = bool(self._neighbours)
+        while bool(self._neighbours) == had_any:
+            await self._neighbours_changed.wait()
+            self._choose_neighbours()
+
+    def _choose_neighbours(self) -> None:
+        self._neighbours_changed.clear()
+        view, usable, unusable = self._engine.view, [], []
+        is_confined = view.get(Confinement, view.host) is not None
+        for neighbour in sorted(view.all(BgpNeighbour), key=lambda neighbour: neighbour.address):
+            if view.host not in neighbour.hosts and (neighbour.hosts or is_confined):
+                continue
+            if (fault := self._objection(neighbour.address, is_confined=is_confined)) is None:
+                usable.append(neighbour)
+            else:
+                unusable.append(fault)
+        self._neighbours = usable
+        self._engine.faults.set("bgp neighbors", *unusable)
+
+    def _objection(self, address: str, *, is_confined: bool) -> Fault | None:
+        remedy = "name only other hosts with 'plait bgp add --host'"
+        if self._plane is not None:
+            reason, remedy = "its reach plane evpn has another GoBGP", "remove evpn from option reach"
+        elif is_confined:
+            reason = "it is confined"
+        elif (":" in address) != (":" in self._vtep):
+            reason = f"its own address {self._vtep} has another IP version"
+        else:
+            return None
+        return faults.UNUSED_NEIGHBOUR(address=address, reason=reason, remedy=remedy)
+
+    async def _speak(self) -> None:
+        from plait.features.border.speaker import Speaker
+
+        self._set_border(Border(self._vtep, BORDER_OFPORT))
+        self._speaker = Speaker(self._driver, lambda: self._neighbours, self._view_changed)
+        try:
+            await self._speaker.run()
+        finally:
+            self._speaker = None
+
+    async def _rest(self) -> None:
+        config = self._driver.config
+        plane = self._plane if config.encryption is Encryption.OFF else None
+        if plane is None:
+            self._set_border(None)
+            self._engine.change(replacing(self._engine.view, ()))
+        if (daemon := Daemon(config.socket)).folder.exists():
+            await to_its_end(daemon.stop)
+        await (asyncio.Event().wait() if plane is None else self._follow_plane(plane))
+
+    async def _follow_plane(self, plane: "EvpnReach") -> None:
+        """Take the foreign VTEPs and MACs from the reach plane `evpn`, for ARP, ND and the reports."""
+        from plait.features.border.imports import Imports, Underlay
+
+        view, border = (
+            self._engine.view,
+            Border(self._vtep, STANDARD_NUMBERS[Transport.VXLAN], is_of_plane=True),
+        )
+        plane.changed.set()
+        while await plane.changed.wait():
+            plane.changed.clear()
+            if plane.segments or plane.is_complete:
+                routes = (route for route in plane.table if not plane.vteps.is_ours(route.vtep))
+                imports = Imports(routes, plane.segments, {}, Underlay(self._vtep))
+                kept = [] if plane.is_complete else imports.unconfirmed(foreign_records(view))
+                self._set_border(border if imports.records or kept else None)
+                self._engine.change(replacing(view, (*imports.records, *kept)))
+            await asyncio.sleep(_PLANE_PAUSE_S)
+
+    def _set_border(self, border: Border | None) -> None:
+        if border != self._engine.view.get(Border, ""):
+            self._engine.change([Change(Border, "", border)])
+            self._driver.appear_again()
+
+
+def parts(driver: Driver) -> Iterator[Part]:
+    """A controller has none, because it can't run GoBGP on its hosts."""
+    if driver.rundir is not None:
+        yield HostBorder(driver)
+        yield BorderPort(driver.engine, driver.vtep)
+        yield BorderReports(driver.engine, driver.store)

@@ -1,0 +1,20 @@
+"""The parts of a host that the border needs: GoBGP, and two ports in the firewall."""
+
+from plait.agent.options.config import Config
+from plait.features.border.daemon import Daemon
+from plait.model.border import BGP_PORT
+from plait.model.entities import Transport
+from plait.net.firewall.openings import Opening
+
+
+def openings(config: Config) -> list[Opening]:
+    """Return the ports of a host with a neighbour. They authenticate no sender, so Plait only names them."""
+    if not Daemon(config.socket).folder.exists():
+        return []
+    ports = (("tcp", BGP_PORT), ("udp", Transport.VXLAN.standard_port))
+    return [Opening(protocol, port, is_authenticated=False) for protocol, port in ports]
+
+
+def remove(config: Config) -> None:
+    """End GoBGP."""
+    Daemon(config.socket).stop()

@@ -1,0 +1,72 @@
+"""BGP neighbours, and a host's end of the border."""
+
+import re
+from typing import ClassVar
+
+import msgspec
+
+from plait.model import checks
+from plait.model.checks import Invalid
+from plait.model.entities import Entity
+
+_LAST_ASN = 0xFFFFFFFE
+_RESERVED_ASNS = (23456, 65535)
+"""Source: RFC 6793, section 9; RFC 7300."""
+_ASN = re.compile(r"(?:AS ?)?(?:([0-9]{1,5})\.)?([0-9]{1,20})", re.IGNORECASE | re.ASCII)
+
+
+class BgpNeighbour(Entity, frozen=True, kw_only=True, gc=False):
+    """A router with which `hosts` have a session; without `hosts`, all have. `local_asn` is the cluster's."""
+
+    kind: ClassVar[str] = "BGP neighbor"
+
+    address: str
+    asn: int
+    local_asn: int
+    hosts: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        checks.address(self.address, "neighbor")
+        if not is_routable(self.address):
+            raise Invalid(f"{self.address} can't be a neighbor", "name the router's own unicast address")
+        _check_asn(self.asn)
+        _check_asn(self.local_asn)
+        for host in self.hosts:
+            checks.name(host, "host")
+
+    @property
+    def id(self) -> str:
+        return self.address
+
+
+class Border(msgspec.Struct, frozen=True):
+    """This host's address for foreign VTEPs, and the switch's tunnel port to them.
+
+    `is_of_plane`: the reach plane `evpn` carries foreign endpoints by the cluster's own plain tunnels. The
+    border then only adds ARP and ND.
+    """
+
+    vtep: str
+    ofport: int
+    is_of_plane: bool = False
+
+
+def is_routable(address: str) -> bool:
+    """Whether another machine can have this address as a BGP speaker or a VTEP."""
+    ip = checks.ip(address)
+    return not (ip.is_unspecified or ip.is_multicast or ip.is_loopback or ip.is_link_local or ip.is_reserved)
+
+
+def parse_asn(text: str) -> int:
+    """Return an AS number, written like 65000, AS65000 or 1.10 (RFC 5396). Raises Invalid."""
+    parts = _ASN.fullmatch(text.strip())
+    if parts is None or (parts[1] and int(parts[2]) > 0xFFFF):
+        raise Invalid(f"{text[:40]!r} is not an AS number", "write it like 65000")
+    asn = (int(parts[1] or 0) << 16) + int(parts[2])
+    _check_asn(asn)
+    return asn
+
+
+def _check_asn(asn: int) -> None:
+    if not 1 <= asn <= _LAST_ASN or asn in _RESERVED_ASNS:
+        raise Invalid(f"AS {asn} is reserved or out of range", "private AS numbers are 64512 to 65534")

@@ -1,0 +1,77 @@
+"""The switch's tunnel port for the border, which exists while the view has a `Border`."""
+
+from plait.agent.engine import Engine
+from plait.agent.part import DevicePart
+from plait.agent.switch.underlay import REFRESH_S, Vtep, resolve_next_hops
+from plait.features.border import faults
+from plait.features.border.model import Border
+from plait.features.border.view import BORDER, VTEP
+from plait.model.border import ForeignVtep
+from plait.model.entities import Transport
+from plait.model.messages import Message
+from plait.model.tunnels import Tunnel
+from plait.model.view.needs import collectors
+from plait.net.sockets import in_use
+from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import UnderlayUnusable
+from plait.tasks import wait_at_most
+
+_TUNNEL = Tunnel(Transport.VXLAN, Transport.VXLAN.standard_port)
+_CHECK_EVERY_S = 5.0
+_SOURCE = "border port"
+
+
+class BorderPort(DevicePart):
+    """Keeps the port. On the userspace datapath it also keeps the next hops of foreign VTEPs resolved."""
+
+    def __init__(self, engine: Engine, vtep: Vtep) -> None:
+        self._engine = engine
+        self._vtep = vtep
+        self._changed = engine.wakes_on(BORDER, VTEP)
+
+    async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
+        engine = self._engine
+        await engine.gate.opened()
+        resolved_for_s = 0.0
+        while True:
+            if self._changed.is_set():
+                self._changed.clear()
+                resolved_for_s = 0.0
+            border = engine.view.get(Border, "")
+            if border is None or border.is_of_plane:
+                await vswitch.make_border(None)
+                engine.faults.clear(_SOURCE)
+                await self._changed.wait()
+                continue
+            problem = self._obstacle(vswitch, is_userspace=is_userspace)
+            if problem := problem or await vswitch.make_border(border.vtep):
+                await vswitch.make_border(None)  # ovs-vswitchd would try a broken port without a pause.
+                engine.faults.set(_SOURCE, faults.PORT.quoting(problem, after="it has no tunnels for EVPN, "))
+            else:
+                engine.faults.clear(_SOURCE)
+                if is_userspace and resolved_for_s <= 0:
+                    vteps = {foreign.vtep for foreign in engine.view.all(ForeignVtep)}
+                    await resolve_next_hops(border.vtep, vswitch.underlay(border.vtep).device, vteps)
+                    resolved_for_s = REFRESH_S
+            await wait_at_most(self._changed, _CHECK_EVERY_S)
+            resolved_for_s -= _CHECK_EVERY_S
+
+    def _obstacle(self, vswitch: Vswitch, *, is_userspace: bool) -> str:
+        """Return why the port can't work, with the remedy; "" if it can."""
+        address = self._vtep.outside
+        try:
+            vswitch.underlay(address)
+        except UnderlayUnusable as error:
+            return Message.quoting(error)
+        if _TUNNEL in vswitch.tunnel_ofports():
+            if address not in self._vtep.next_hops:
+                return ""  # The cluster's tunnels have that UDP port only in the mesh.
+            return Message(
+                "the cluster's own tunnels use UDP port 4789", "set vxlan_port = 7948 on all hosts"
+            )
+        if any(collector.port == _TUNNEL.port for collector in collectors(self._engine.view)):
+            return ""  # The agent itself holds the UDP port, for a mirror.
+        # The userspace datapath would take the other program's packets; the kernel's refuses the port.
+        if _TUNNEL in vswitch.rival_tunnels(address) or (is_userspace and in_use([_TUNNEL.port])):
+            return Message("another program uses UDP port 4789", "move that to another port")
+        return ""

@@ -1,0 +1,106 @@
+"""One connection to the border's GoBGP: its routes and neighbours, and the routes that it is to announce."""
+
+from collections.abc import Callable, Iterable
+from contextlib import aclosing
+from time import monotonic
+
+from msgspec.structs import replace
+
+from plait.reach.evpn.codec import Withdrawal, decode, encode, withdrawal_of
+from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
+from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
+from plait.reach.evpn.neighbours import Neighbours
+from plait.reach.evpn.own_routes import Ledger
+from plait.reach.evpn.routes import Distinguishers, Key, MacRoute, Route
+from plait.reach.evpn.table import Table, route_name
+from plait.reach.refusals import Refusals
+from plait.wire.errors import MalformedMessage
+
+
+class Session:
+    """`gobgp` is open. `senders`: the neighbour of each route in `table`. Methods raise GobgpError."""
+
+    def __init__(self, gobgp: Gobgp, refusals: Refusals, neighbours: Iterable[str]) -> None:
+        self.gobgp = gobgp
+        self.table = Table(refusals)
+        self.senders: dict[Key, str] = {}
+        self.has_table = False
+        self.distinguishers = Distinguishers(gobgp.router_id)
+        self._refusals = refusals
+        self._ledger = Ledger()
+        self._neighbours = Neighbours()
+        refusals.forget_all("")
+        for address in neighbours:  # A new daemon answers before it has read them.
+            self._neighbours.update(address, is_enabled=True, session=0, now=monotonic())
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all neighbours have sent their routes, or the time to wait for them is over."""
+        return self._neighbours.is_complete(monotonic())
+
+    async def follow(self, on_change: Callable[[], None]) -> None:
+        """Keep `table` current, until the connection is lost."""
+        async with aclosing(self.gobgp.events()) as arrivals:
+            async for events in arrivals:
+                for event in events:
+                    self._receive(event)
+                on_change()
+
+    def _receive(self, event: pb.WatchEventResponse) -> None:
+        if event.HasField("peer"):
+            # Once the table is complete, it stays so: a lost neighbour's routes end with its session.
+            if event.peer.type != END_OF_INIT and not self.is_complete:
+                peer = event.peer.peer.state
+                address, state = peer.neighbor_address, peer.session_state
+                self._neighbours.update(address, is_enabled=True, session=state, now=monotonic())
+            return
+        for path in event.table.paths:
+            self._take(path)
+        if not self.has_table:
+            self.has_table = True
+            self._neighbours.begin(is_new=False, now=monotonic())
+
+    def _take(self, path: pb.Path) -> None:
+        try:
+            change = decode(path, self.gobgp.wrapping)
+            if change is not None:
+                self._refusals.forget(route_name(change.key))
+        except MalformedMessage as error:
+            change = withdrawal_of(path, self.gobgp.wrapping)
+            if change is not None:
+                self._refusals.refuse(route_name(change.key), error.reason)
+        if isinstance(change, Withdrawal):
+            self.table.remove(change.key)
+            self.senders.pop(change.key, None)
+            if path.neighbor_ip in NAMELESS:
+                self._ledger.lost(change.key)
+        elif change is not None:
+            self.table.put(change)
+            self.senders[change.key] = path.neighbor_ip
+            if path.neighbor_ip in NAMELESS:
+                self._ledger.received(change)
+
+    async def announce(self, routes: Iterable[Route]) -> None:
+        """Make these the host's routes. A MAC's `sequence` is the least with which it is announced."""
+        wanted = {route.key: route for route in routes}
+        self._ledger.want(("", ""), {key: _with_sequence(route, 0) for key, route in wanted.items()})
+        announce, withdraw = self._ledger.difference()
+        wrapping = self.gobgp.wrapping
+        paths = [encode(route, wrapping, withdraw=True) for route in withdraw]
+        paths += [encode(self._outranking(wanted[route.key]), wrapping) for route in announce]
+        refused = await self.gobgp.send(paths)
+        self._ledger.sent(announce, withdraw)
+        self._refusals.forget_all("own ")
+        for path, reason in refused:
+            if (route := decode(path, wrapping)) is not None:
+                self._refusals.refuse(f"own {route_name(route.key)}", reason)
+                self._ledger.lost(route.key)
+
+    def _outranking(self, route: Route) -> Route:
+        if not isinstance(route, MacRoute):
+            return route
+        return _with_sequence(route, max(route.sequence, self.table.next_sequence(route.mac, route.vtep)))
+
+
+def _with_sequence(route: Route, sequence: int) -> Route:
+    return replace(route, sequence=sequence) if isinstance(route, MacRoute) else route

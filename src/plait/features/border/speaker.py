@@ -1,0 +1,219 @@
+"""A host's BGP while it has neighbours: it runs GoBGP, and exchanges routes between that and the view.
+
+Each pass computes all routes and records anew, and sends the differences. The pause after a pass grows with
+its duration, so a large or unsteady fabric takes a bounded share of the agent's time.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import aclosing
+from functools import partial
+from itertools import islice
+from time import process_time
+from typing import Any
+
+from plait.agent.api.calls import NotNow
+from plait.agent.driver import Driver
+from plait.agent.evpn_segments import network_segments
+from plait.features.border import faults
+from plait.features.border.daemon import HOLD_S, Daemon, DaemonUnusable
+from plait.features.border.exports import own_routes
+from plait.features.border.imports import Imports, Refusal, Underlay
+from plait.features.border.model import BgpNeighbour
+from plait.features.border.session import Session
+from plait.features.border.view import foreign_records, replacing
+from plait.model.entities import Endpoint, LiveHost, Network, Port
+from plait.model.faults import Fault
+from plait.model.mesh import Encryption
+from plait.model.routers import Router
+from plait.net.threads import to_its_end
+from plait.reach.evpn import report
+from plait.reach.evpn.gobgp import Gobgp, GobgpError
+from plait.reach.evpn.neighbours import is_established
+from plait.reach.evpn.routes import Key, Segment, private_target
+from plait.reach.evpn.vteps import Vteps
+from plait.reach.hosts import HostUp
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.follow import Changes, Full, follow
+from plait.store.kinds import object_at
+from plait.tasks import next_tick, until_one_ends
+
+_CHECK_EVERY_S = 1.0
+_LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
+_MAX_FAULTS = 5
+"""Of each kind, so that a fabric can't crowd out the host's other faults."""
+_SESSIONS, _ROUTES = "bgp sessions", "bgp routes"
+
+
+class Speaker:
+    """`neighbours` returns this host's. `changed` is set when the view has changed."""
+
+    def __init__(
+        self, driver: Driver, neighbours: Callable[[], list[BgpNeighbour]], changed: asyncio.Event
+    ) -> None:
+        self._driver = driver
+        self._engine = driver.engine
+        self._vtep = driver.vtep.outside
+        self._neighbours = neighbours
+        self._changed = changed
+        self._daemon = Daemon(driver.config.socket)
+        self._refusals = driver.engine.faults.refusals("bgp")
+        self._session: Session | None = None
+        self._stored_networks: dict[str, Network] = {}
+        self._segments: dict[str, Segment] = {}
+        self._names: dict[str, Network | Router] = {}
+        self._refused: Mapping[Key, Refusal] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled. GoBGP goes on afterwards."""
+        self._engine.faults.set(_SESSIONS, *map(self._fault_of, self._neighbours()))
+        try:
+            await until_one_ends(self._keep_daemon(), self._follow_networks())
+        finally:
+            self._refusals.forget_all("")
+            self._engine.faults.clear(_SESSIONS)
+            self._engine.faults.clear(_ROUTES)
+
+    # -- GoBGP
+
+    async def _keep_daemon(self) -> None:
+        async for retry in Retry(first_s=0.2, last_s=2.0):
+            gobgp = Gobgp(self._daemon.api, timeout_s=HOLD_S)
+            try:
+                await self._configure_daemon()
+                await gobgp.open()
+                retry.succeeded()
+                addresses = [neighbour.address for neighbour in self._neighbours()]
+                session = self._session = Session(gobgp, self._refusals, addresses)
+                await until_one_ends(
+                    session.follow(self._changed.set), self._exchange(session), self._check_sessions(session)
+                )
+            except (GobgpError, DaemonUnusable, OSError) as error:
+                self._engine.faults.set(_SESSIONS, faults.DAEMON.quoting(error))
+            finally:
+                self._session = None
+                await gobgp.close()
+            self._import_routes(None)  # A target that was removed closes also without GoBGP.
+
+    async def _configure_daemon(self) -> None:
+        if neighbours := self._neighbours():
+            await to_its_end(partial(self._daemon.ensure, self._vtep, neighbours))
+
+    async def _check_sessions(self, session: Session) -> None:
+        was_complete = False
+        while True:
+            peers = await session.gobgp.neighbours()
+            up = {peer.conf.neighbor_address for peer in peers if is_established(peer.state.session_state)}
+            for address in up:
+                self._daemon.wrong_asns.pop(address, None)
+            down = [neighbour for neighbour in self._neighbours() if neighbour.address not in up]
+            self._engine.faults.set(_SESSIONS, *map(self._fault_of, down[:_MAX_FAULTS]))
+            if session.is_complete and not was_complete:
+                was_complete = True
+                self._changed.set()
+            await next_tick(_CHECK_EVERY_S)
+            await self._configure_daemon()
+
+    def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
+        address = neighbour.address
+        actual = self._daemon.wrong_asns.get(address, neighbour.asn)
+        if actual != neighbour.asn:
+            return faults.WRONG_AS(address=address, asn=neighbour.asn, actual=actual)
+        return faults.NEIGHBOUR_DOWN(address=address, vtep=self._vtep, local_asn=neighbour.local_asn)
+
+    # -- routes
+
+    async def _follow_networks(self) -> None:
+        """Follow the shared networks that have no port here, because their addresses are reported, too."""
+        async with aclosing(follow(self._driver.store, keys.NETWORKS)) as events:
+            async for event in events:
+                match event:
+                    case Full(_, items):
+                        self._take_networks(dict.fromkeys(self._stored_networks) | dict(items))
+                    case Changes(_, changes):
+                        self._take_networks({change.key: change.value for change in changes})
+
+    def _take_networks(self, records: Mapping[str, bytes | None]) -> None:
+        for key, value in records.items():
+            if object_at(key) is Network:
+                self._stored_networks.pop(key, None)
+                network = self._refusals.decode(Network, key, value)
+                if network is not None and network.is_shared:
+                    self._stored_networks[key] = network
+                self._changed.set()
+
+    async def _exchange(self, session: Session) -> None:
+        while await self._changed.wait():
+            self._changed.clear()
+            if not session.has_table:
+                continue
+            began = process_time()
+            networks = self._import_routes(session)
+            routes = [*own_routes(self._engine.view, networks, self._vtep, session.distinguishers)]
+            pause_s = _LEAST_PAUSE_S + _PAUSE_PER_WORK * (process_time() - began)
+            await session.announce(routes)
+            await asyncio.sleep(pause_s)
+
+    def _import_routes(self, session: Session | None) -> dict[str, Segment]:
+        """Replace the view's foreign records, and return the networks as BGP sees them."""
+        view, config = self._engine.view, self._driver.config
+        known = {network.id: network for network in (*self._stored_networks.values(), *view.all(Network))}
+        asn = next((neighbour.local_asn for neighbour in self._neighbours()), 0)
+        overlays = [network for network in known.values() if network.physical is None]
+        segments = network_segments(view, overlays, derives=lambda network: False)
+        networks = {id: segment.completed(asn) for id, segment in segments.items()}
+        routers = {router.id: _segment_of(router) for router in view.all(Router)}
+        members = {address for host in view.all(LiveHost) for address in (*host.vteps, host.border)}
+        underlay = Underlay(self._vtep, members, None if config.encryption is Encryption.OFF else config.mesh)
+        imports = Imports(() if session is None else session.table, networks, routers, underlay)
+        if session is not None and session.is_complete:
+            macs = {port.mac for port in view.all(Port)} | {member.mac for member in view.all(Endpoint)}
+            records = [*imports.records, *imports.last_places(foreign_records(view), macs)]
+        else:
+            records = [*imports.records, *imports.unconfirmed(foreign_records(view))]
+        self._engine.change(replacing(view, records))
+        self._segments, self._refused = networks | routers, imports.refused
+        self._names = {**known, **{router.id: router for router in view.all(Router)}}
+        kinds = self._refused_routes(), faults.duplicates(view), faults.overlaps(view)
+        self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))
+        return networks
+
+    def _refused_routes(self) -> Iterator[Fault]:
+        for id, vtep, reason in sorted(set(self._refused.values())):
+            owner = self._names[id]
+            yield faults.REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
+
+    # -- `plait bgp`
+
+    async def neighbour_rows(self) -> list[dict[str, Any]]:
+        """Return the rows of `plait bgp neighbors`. Raises NotNow."""
+        session = self._connected()
+        try:
+            peers = await session.gobgp.neighbours(counts_advertised=True)
+        except GobgpError as error:
+            raise NotNow(str(error)) from None
+        return [*report.neighbours(peers, Counter(session.senders.get(key, "") for key in self._refused))]
+
+    async def route_rows(self) -> list[dict[str, Any]]:
+        """Return the rows of `plait bgp routes`. Raises NotNow."""
+        view, table = self._engine.view, self._connected().table
+        vteps = Vteps(LiveHost(name=view.host, vtep=self._vtep))
+        for host in view.all(LiveHost):
+            vteps.update(HostUp(LiveHost(name=host.name, vtep=host.border or host.vtep)))
+        table.refused = {key: refusal.reason for key, refusal in self._refused.items()}
+        rows = [*report.routes(table, self._segments, vteps)]
+        for row in rows:
+            row["network"] = row["network"] and self._names[row["network"]].name
+        return rows
+
+    def _connected(self) -> Session:
+        if self._session is None:
+            raise NotNow("this host's GoBGP does not answer", "'plait status' says why")
+        return self._session
+
+
+def _segment_of(router: Router) -> Segment:
+    named, private = frozenset(router.import_targets), private_target(router.id)
+    return Segment(vni=router.vni, imports=named | {private}, named=named, private=private)

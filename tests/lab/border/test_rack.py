@@ -1,0 +1,133 @@
+"""A default cluster and a rack whose bridge has no address, so that FRR announces only MACs."""
+
+import signal
+from functools import partial
+
+import pytest
+from tests.lab.border.conftest import Site, answerer, eventually, wait_reaches
+from tests.lab.evpn.fabric import assert_talk
+from tests.lab.observe.conftest import do, plait
+from tests.support.traffic.capture import Capture
+from tests.support.traffic.tunnelled import Kind, carried
+
+from plait.lab import netns
+from plait.lab.answering import TCP_PORT, Answering
+from plait.lab.pinger import Pinger
+
+
+def test_only_the_shared_network_crosses_and_nothing_plain_passes_between_hosts(site: Site) -> None:
+    lab, rack = site.lab, site.rack
+    capture = Capture.start(lab, "h1")
+    rack.segment(lab.network("payroll", "10.1.0.0/24", "fd00:1::/64").vni)
+    near, far = (lab.endpoint(f"pay-{host}", network="payroll", host=host) for host in ("h1", "h2"))
+    wait_reaches(near, far)
+    assert not any(map(near.reaches, site.machine.addresses))
+    assert_talk(site.one, site.machine)
+    assert_talk(site.machine, site.two)
+    wait_reaches(site.one, site.two)
+    frames = [*carried(capture.stop()["h1"].read_bytes())]
+    assert {frame.kind for frame in frames} >= {Kind.ARP, Kind.ND, Kind.UNICAST}
+    assert all(frame.vni == 100 and rack.host.address in (frame.sender, frame.receiver) for frame in frames)
+    routes = rack.ask("show bgp l2vpn evpn")
+    assert site.one.mac in routes
+    assert near.mac not in routes
+
+
+@pytest.mark.parametrize("address", ["10.1.0.201/24", "fd00:1::201/64"])
+def test_a_machine_that_has_never_sent_is_reached_also_after_its_mac_has_aged_out(
+    site: Site, address: str
+) -> None:
+    mac, ip = f"02:aa:00:00:01:{len(address):02x}", address.partition("/")[0]
+    quiet = site.lab.plain_endpoint(f"quiet{len(address)}", "h4", mac=mac, addresses=(address,))
+    # Linux would report its multicast groups, and the bridge would learn its MAC from that.
+    silent = (
+        "add table ip6 q; add chain ip6 q q { type filter hook output priority 0; ip6 daddr ff02::16 drop; }"
+    )
+    quiet.exec("nft", silent)
+    # On a busy machine the route may come after the usual three requests.
+    netns.configure(site.one.namespace, {f"ipv{version}/neigh/eth0/mcast_solicit": 10 for version in (4, 6)})
+    site.rack.plug(quiet, 100)
+    assert mac not in site.rack.ask("show evpn mac vni 100")
+    assert site.one.ping(ip, count=1, wait_s=10).lost == 0
+
+    quiet.exec("ip", "neigh", "flush", "all")
+    site.rack.host.run("bridge", "fdb", "del", mac, "dev", quiet.device, "master")
+    eventually(lambda: mac not in str(site.one.host.ask("bgp_routes")), "the MAC is withdrawn")
+    eventually(lambda: mac not in plait(site.lab, "network foreign web")[1], "the hosts follow")
+    assert site.one.ping(ip, count=1, wait_s=10).lost == 0
+
+
+def test_a_service_answers_the_rack_if_its_backend_s_group_allows_that(site: Site) -> None:
+    lab, machine, addresses = site.lab, site.machine, ("10.1.0.80", "fd00:1::80")
+    do(
+        lab,
+        "group create guarded",
+        f"service create shop --network web --port 80:{TCP_PORT} --address {' --address '.join(addresses)}",
+    )
+    first = lab.endpoint("first", network="web", host="h2", groups=("guarded",))
+    do(lab, "backend add shop first", "backend add shop one")
+    with Answering(first), Answering(site.one):
+        wait_reaches(first, machine)
+        for client, own, service in zip(machine.addresses, first.addresses, addresses, strict=True):
+            assert (answerer(machine, own, TCP_PORT), answerer(machine, service, 80)) == ("", "")
+            assert plait(lab, f"why {client} first:{TCP_PORT}")[1].startswith("does not pass")
+            do(lab, f"rule add guarded --cidr {client} --protocol tcp --port {TCP_PORT}")
+            assert eventually(partial(answerer, machine, service, 80), "the service answers") == "first"
+            assert answerer(machine, own, TCP_PORT) == "first"
+            do(lab, f"why {client} first:{TCP_PORT}")
+        do(lab, "backend remove shop first")
+        eventually(lambda: answerer(machine, addresses[0], 80) == "one", "the service moves to h1")
+
+
+@pytest.mark.slow
+def test_a_restarted_agent_sends_no_flow_and_loses_no_packet_at_the_border(site: Site) -> None:
+    host, daemons = site.one.host, [*site.lab.journal.speakers()]
+    wait_reaches(site.machine, site.one)
+    pings = Pinger(site.machine.namespace, site.one.addresses, interval_s=0.02).start()
+    host.kill_agent(signal.SIGTERM)
+    host.start_agent()
+    site.lab.wait_ready("h1")
+    site.wait_for("status", "all is well")
+    assert pings.wait_answered(100)
+    assert pings.stop(wait_s=10).lost == 0
+    assert (host.ask("status")["sent"], [*site.lab.journal.speakers()]) == (0, daemons)
+
+
+@pytest.mark.slow
+def test_failures_of_bgp_are_faults_and_cost_no_packet_inside(site: Site) -> None:
+    lab, rack = site.lab, site.rack.host.address
+    wait_reaches(site.one, site.two)
+    pings = Pinger(site.one.namespace, site.two.addresses, interval_s=0.05).start()
+    (daemon,) = lab.journal.speakers("h1")
+    daemon.signal(signal.SIGSTOP)
+    site.wait_for("status -o json", '"code": "bgp-daemon"')
+    daemon.signal(signal.SIGKILL)
+    site.wait_for("status", "all is well")
+
+    neighbour = lab.journal.process("h4/bgpd")
+    assert neighbour is not None
+    neighbour.id.signal(signal.SIGSTOP)
+    site.wait_for("status", f"BGP neighbor {rack} has no session")
+    neighbour.id.signal(signal.SIGCONT)
+
+    do(lab, f"bgp add {rack} --as 65007")
+    site.wait_for("status", f"BGP neighbor {rack} is in AS 65000, not 65007")
+    do(lab, f"bgp add {rack} --as 65000", "network share web --target 65000:7")
+    site.wait_for("status", "its route target is 65000:100, not 65000:7")
+    do(lab, "network share web --target 65000:100")
+    site.wait_for("status", "all is well")
+    wait_reaches(site.one, site.machine)
+    assert pings.stop(wait_s=10).lost == 0
+
+
+def test_unsharing_closes_the_network_and_the_last_neighbour_leaves_nothing(site: Site) -> None:
+    """The last test of this lab."""
+    lab, switch = site.lab, site.one.host.switch
+    wait_reaches(site.machine, site.one)
+    do(lab, "network unshare web")
+    eventually(lambda: site.one.mac not in site.rack.ask("show bgp l2vpn evpn"), "the routes are withdrawn")
+    assert not any(map(site.machine.reaches, site.one.addresses))
+    do(lab, f"bgp remove {site.rack.host.address}")
+    eventually(lambda: not [*lab.journal.speakers("h[12]")], "GoBGP has ended")
+    eventually(lambda: "plait-border" not in switch.vsctl("show"), "the tunnel port is gone")
+    eventually(lambda: '"bgp-' not in plait(lab, "status -o json")[1], "no fault of BGP is left")

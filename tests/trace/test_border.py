@@ -1,0 +1,258 @@
+"""Packets at the border. The world is `routed_scene`'s; the network web and the router r1 are shared."""
+
+from functools import cache
+from ipaddress import ip_address
+
+import pytest
+from msgspec.structs import replace
+from tests.trace.declared import check
+from tests.trace.scenes.routed_scene import (
+    A2,
+    B2,
+    NETWORKS,
+    VNI,
+    A,
+    B,
+    F,
+    Routed,
+    X,
+    gateway_mac,
+    interfaces,
+    world,
+)
+from tests.trace.scenes.scene import ME, TUNNELS, VTEPS
+
+from plait.agent.evpn_segments import network_segments
+from plait.apps.catalogue import BORDER
+from plait.apps.external import _forbidden
+from plait.compile import app_of, compile_all
+from plait.features.border import faults
+from plait.features.border.exports import own_routes
+from plait.features.border.model import Border
+from plait.features.on_demand.networks import asked_networks
+from plait.flows import packet as packets
+from plait.flows.address_numbers import ipv6_number, mac_number
+from plait.flows.flow import Flow
+from plait.flows.packet import Packet
+from plait.flows.pipeline import USUALLY_EMPTY, Table
+from plait.flows.punt import meter_of_asker
+from plait.flows.trace import Answered, Delivered, Sent, Switch
+from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.entities import FixedAddress, LiveHost, Network, ReachMode, Subnet
+from plait.model.policy import Protocol
+from plait.model.routers import Router, router_mac
+from plait.model.services import Backend, Service, ServicePort
+from plait.model.view.lens import Lens
+from plait.model.view.numbering import renumber
+from plait.model.view.records import Change
+from plait.model.view.view import View
+from plait.reach.evpn.routes import Distinguishers, MacRoute
+from plait.wire.openflow.instructions import meter
+
+PORT, HERE, RACK, LEAF = 65004, "192.0.2.11", "192.0.2.50", "192.0.2.51"
+MACHINE, QUIET = Routed("machine", "web", 200), Routed("quiet", "web", 201)
+TARGETS = ("65000:100",)
+SHOP = Service(
+    id="shop",
+    name="shop",
+    network="web",
+    mac="02:00:00:00:00:50",
+    addresses=(FixedAddress("web4", "10.1.0.80"),),
+    ports=(ServicePort(Protocol.TCP, 80, 8080),),
+)
+
+
+def put(*records: Foreign | Network | Router | Subnet | Service | Backend) -> tuple[Change, ...]:
+    return tuple(Change(type(record), record.id, record) for record in records)
+
+
+INSIDE = put(
+    *(Subnet(id=at.subnet, name=at.subnet, network=at.network, prefix=at.prefix) for at in interfaces()),
+    SHOP,
+    Backend(service="shop", port="a", network="web", ips=(A.ip,), slots=(0,)),
+)
+OPEN = (
+    Change(Border, "", Border(HERE, PORT)),
+    Change(LiveHost, ME, LiveHost(name=ME, vtep=VTEPS[ME], border=HERE)),
+)
+SHARED = put(
+    replace(NETWORKS[0], export_targets=TARGETS),
+    Router(id="r1", name="r1", vni=VNI["r1"], import_targets=TARGETS),
+)
+LEARNED = put(
+    ForeignVtep("web", RACK, floods=True),
+    ForeignVtep("web", LEAF),
+    ForeignVtep("twin", RACK, floods=True),  # As just after `network unshare`.
+    ForeignVtep("r1", RACK),
+    ForeignMac("web", MACHINE.mac, RACK, (MACHINE.ip, MACHINE.ip6)),
+    ForeignPrefix("r1", "192.168.0.0/24", ((RACK, MACHINE.mac),)),
+    # The rack also claims members.
+    ForeignMac("web", A2.mac, RACK),
+    ForeignMac("web", "02:00:00:00:01:00", RACK, (A.ip, A2.ip, A2.ip6)),
+    ForeignPrefix("r1", f"{B2.ip}/32", ((RACK, MACHINE.mac),)),
+)
+ALL = (*OPEN, *SHARED, *LEARNED)
+
+
+def view_with(*changes: Change) -> View:
+    view = world()
+    view.apply(renumber(view, view.apply([*INSIDE, *changes])))
+    return view
+
+
+@cache
+def flows() -> list[Flow]:
+    return [Flow(key, entry.instructions) for key, entry in compile_all(view_with(*ALL)).flows.items()]
+
+
+@cache
+def switch() -> Switch:
+    return Switch(flows(), (), (*TUNNELS.values(), PORT))
+
+
+def ping(source_mac: str, target_mac: str, source: str, target: str) -> Packet:
+    return packets.echo_request(mac_number(source_mac), mac_number(target_mac), source, target)
+
+
+def reply(mac: str, address: str) -> Packet:
+    """Return an ARP reply or an advertisement to A. The latter is from a link-local address."""
+    if ":" in address:
+        packet, fields = (
+            packets.request(mac, "fe80::99", address),
+            {"icmpv6_type": 136, "ipv6_dst": ipv6_number(A.ip6)},
+        )
+    else:
+        packet, fields = packets.request(mac, address, A.ip), {"arp_op": 2}
+    return replace(packet, fields={**packet.fields, **fields, "eth_dst": mac_number(A.mac)})
+
+
+def arrivals(packet: Packet, *, vni: int = 100, vtep: str = RACK) -> list[type]:
+    trace = switch().trace(packet, PORT, tun_id=vni, tun_src=int(ip_address(vtep)))
+    return [type(end) for end in trace.arrivals]
+
+
+def tunnels(sender: Routed, packet: Packet) -> list[tuple[bool, str]]:
+    """Return whether each copy takes the border's port, and its VTEP."""
+    ends = switch().trace(packet, sender.ofport or 0).arrivals
+    return [(end.ofport == PORT, str(ip_address(end.vtep))) for end in ends if isinstance(end, Sent)]
+
+
+def test_flows_are_as_declared() -> None:
+    assert {flow.table for flow in flows()} >= {*USUALLY_EMPTY} - {Table.SCREEN}
+    for flow in flows():
+        check(flow)
+
+
+@pytest.mark.parametrize("changes", [SHARED, OPEN], ids=["no neighbour", "nothing shared"])
+def test_a_closed_border_has_no_flow(changes: tuple[Change, ...]) -> None:
+    apps = {app_of(entry.cookie) for entry in compile_all(view_with(*changes, *LEARNED)).flows.values()}
+    assert apps.isdisjoint(app.number for app in BORDER)
+
+
+@pytest.mark.parametrize(("source", "target"), [(MACHINE.ip, A.ip), (MACHINE.ip6, A.ip6)])
+def test_only_an_announced_vtep_reaches_only_a_shared_network(source: str, target: str) -> None:
+    packet = ping(MACHINE.mac, A.mac, source, target)
+    assert arrivals(packet) == [Delivered]
+    assert arrivals(packet, vtep="192.0.2.99") == []
+    assert arrivals(packet, vni=400) == []
+    assert arrivals(ping(MACHINE.mac, A2.mac, source, target)) == []
+    assert tunnels(A, ping(A.mac, MACHINE.mac, target, source)) == [(True, RACK)]
+
+
+@pytest.mark.parametrize("source", [A2.ip, A2.ip6, A2.link_local, B2.ip, F.ip6, "10.1.0.1", "10.1.0.80"])
+def test_an_address_of_the_cluster_is_no_foreign_source(source: str) -> None:
+    target = A.ip6 if ":" in source else A.ip
+    assert arrivals(ping(MACHINE.mac, A.mac, source, target)) == []
+    assert arrivals(ping(MACHINE.mac, router_mac(HERE), source, target), vni=VNI["r1"]) == []
+
+
+def test_a_member_s_mac_is_no_foreign_source() -> None:
+    assert arrivals(ping(A2.mac, A.mac, MACHINE.ip, A.ip)) == []
+
+
+def test_a_foreign_router_advertisement_is_dropped() -> None:
+    packet = ping(MACHINE.mac, A.mac, MACHINE.link_local, A.ip6)
+    assert arrivals(replace(packet, fields={**packet.fields, "icmpv6_type": 134})) == []
+
+
+@pytest.mark.parametrize(("free", "member"), [(QUIET.ip, A2.ip), (QUIET.ip6, A2.ip6)])
+def test_a_reply_passes_if_its_mac_has_a_route_and_it_claims_no_member(free: str, member: str) -> None:
+    assert arrivals(reply(MACHINE.mac, free)) == [Delivered]
+    assert arrivals(reply(QUIET.mac, free)) == []
+    assert arrivals(reply(MACHINE.mac, member)) == []
+
+
+def test_no_route_takes_a_packet_between_members_to_the_border() -> None:
+    assert tunnels(A, ping(A.mac, A2.mac, A.ip, A2.ip)) == [(False, VTEPS["h2"])]
+    assert tunnels(A, ping(A.mac, gateway_mac("web", 4), A.ip, B2.ip)) == [(False, VTEPS["h2"])]
+    assert tunnels(A, ping(A.mac, QUIET.mac, A.ip, QUIET.ip)) == []
+    for own, asked in ((A.ip, A2.ip), (A.ip6, A2.ip6)):
+        (answer,) = switch().trace(packets.request(A.mac, own, asked), 1).arrivals
+        assert isinstance(answer, Answered)
+        assert answer.packet.fields["eth_src"] == mac_number(A2.mac)
+
+
+def test_a_shared_network_s_router_joins_no_other_network_to_its_machines() -> None:
+    assert tunnels(B, ping(B.mac, gateway_mac("db", 4), B.ip, MACHINE.ip)) == []
+    assert arrivals(ping(MACHINE.mac, gateway_mac("web", 4), MACHINE.ip, B.ip)) == []
+
+
+def test_a_shared_router_shares_its_own_networks_and_not_its_peer_s() -> None:
+    assert arrivals(ping(MACHINE.mac, router_mac(HERE), "192.168.0.5", B.ip), vni=VNI["r1"]) == [Delivered]
+    assert arrivals(ping(MACHINE.mac, router_mac(HERE), "192.168.0.5", F.ip), vni=VNI["r1"]) == []
+    assert tunnels(B, ping(B.mac, gateway_mac("db", 4), B.ip, "192.168.0.5")) == [(True, RACK)]
+    assert tunnels(F, ping(F.mac, gateway_mac("far", 4), F.ip, "192.168.0.5")) == []
+
+
+@pytest.mark.parametrize(
+    ("own", "known", "unknown"), [(A.ip, MACHINE.ip, QUIET.ip), (A.ip6, MACHINE.ip6, QUIET.ip6)]
+)
+def test_only_unanswered_requests_go_to_the_vteps_with_a_type_3_route(
+    own: str, known: str, unknown: str
+) -> None:
+    assert tunnels(A, packets.request(A.mac, own, unknown)) == [(True, RACK)]
+    assert tunnels(A, packets.request(A.mac, own, known)) == []
+    assert tunnels(X, packets.request(X.mac, own, unknown)) == []
+    assert arrivals(packets.request(MACHINE.mac, known, own)) == [Answered]
+    assert arrivals(packets.request(MACHINE.mac, known, unknown)) == []
+    copying = switch().trace(packets.request(A.mac, own, unknown), 1).steps[-1].flow
+    assert copying is not None
+    assert copying.instructions.startswith(meter(meter_of_asker(1).id))
+
+
+def test_a_host_announces_only_its_endpoints_and_services_in_shared_networks() -> None:
+    view = view_with(*ALL)
+    segments = network_segments(view, view.all(Network), derives=lambda network: False)
+    completed = {id: segment.completed(65000) for id, segment in segments.items()}
+    routes = [*own_routes(view, completed, HERE, Distinguishers(HERE))]
+    assert {(route.vni, route.vtep) for route in routes} == {(100, HERE)}
+    addresses = {route.ip for route in routes if isinstance(route, MacRoute)}
+    assert addresses == {"", A.ip, A.ip6, "10.1.0.15", "fd00:1::f", "10.1.0.80"}
+
+
+def test_endpoints_can_t_pose_as_their_host_to_a_neighbour() -> None:
+    assert 179 in [fields.get("tcp_dst") for fields in _forbidden(Lens(view_with(*OPEN)), "")]
+
+
+def test_a_shared_network_is_not_looked_up_on_demand() -> None:
+    asking = replace(NETWORKS[0], reach=ReachMode.ASK)
+    assert asked_networks(view_with(*put(asking))) == {"web"}
+    assert not asked_networks(view_with(*put(replace(asking, export_targets=TARGETS))))
+
+
+def test_foreign_claims_of_own_addresses_are_faults() -> None:
+    view = view_with(*ALL)
+    assert [fault.problem for fault in (*faults.duplicates(view), *faults.overlaps(view))] == [
+        f"{A.ip} of port 'a' in network 'web' is also behind VTEP {RACK}",
+        f"VTEP {RACK} announces {B2.ip}/32, which lies in this cluster's subnet 10.2.0.0/24 and is ignored",
+    ]
+
+
+@pytest.mark.ci
+def test_incremental_compilation_equals_full_compilation() -> None:
+    view = view_with()
+    compiler = compile_all(view)
+    for change in (*reversed(ALL), *(replace(change, value=None) for change in ALL)):
+        dirty = view.apply([change])
+        compiler.update(dirty | view.apply(renumber(view, dirty)))
+        assert compiler.flows == compile_all(view).flows, change

@@ -1,0 +1,107 @@
+"""`plait bgp add`, `plait network share`, and foreign machines in other commands."""
+
+import pytest
+
+from plait.agent.options import config
+from plait.model.border import HAS_BORDER, BorderReport, ForeignMac
+from plait.model.codec import decode, encode
+from plait.model.entities import LiveHost, Network
+from plait.model.host_uplink import is_closed
+from plait.model.policy import Protocol
+from plait.store import keys
+from plait.store.api import Put
+
+from .living import say_up
+
+RACK = "192.0.2.50"
+HOST = LiveHost(name="h1", vtep="192.0.2.11", abilities=(HAS_BORDER,), border="192.0.2.11")
+
+
+@pytest.fixture
+def web(plait):
+    plait.ok("host", "create", "h1")
+    plait.put(Put(keys.host("h1"), encode(HOST)))
+    return plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24", "-o", "json").json["id"]
+
+
+def share(plait, web):
+    assert "not encrypted" in plait("network", "share", "web", "--target", "65000:100").err
+    machine = ForeignMac(web, "02:aa:00:00:00:01", RACK, ("10.0.0.2",))
+    report = BorderReport(segment=web, host="h1", vteps=(RACK,), macs=(machine,))
+    plait.put(Put(keys.foreign(web, "h1"), encode(report)))
+
+
+def test_neighbours_are_added_replaced_and_removed(plait, refused):
+    assert "not encrypted" in plait("bgp", "add", RACK, "2001:DB8::1", "--as", "AS65000").err
+    assert plait("bgp", "add", RACK, "--as", "65001").code == 0
+    refused("bgp", "add", RACK, "--as", "1", "--local-as", "2", says="this cluster is in AS 65000, not 2")
+    refused("bgp", "remove", RACK, "192.0.2.9", says="there is no BGP neighbor 192.0.2.9")
+    assert plait("bgp", "remove", "2001:db8::1").code == 0
+    row = {"neighbor": RACK, "asn": 65001, "local_asn": 65000, "hosts": []}
+    assert (plait.ok("bgp", "list", "-o", "json").json, plait.audit()) == ([row], [])
+
+
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        (f"bgp add {RACK} --as 0", "AS 0 is reserved or out of range"),
+        (f"bgp add {RACK} --as 65000:1", "'65000:1' is not an AS number"),
+        (f"bgp add {RACK} --as 1 --host h9", "there is no host 'h9'"),
+        ("bgp add rack --as 1", "'rack'"),
+        ("bgp add 224.0.0.1 --as 1", "224.0.0.1 can't be a neighbor"),
+        ("bgp add 192.0.2.11 --as 1", "is this cluster's own host 'h1'"),
+        ("network share web --target 100", "route target '100' is not valid"),
+    ],
+)
+def test_a_wrong_value_gets_one_line(web, refused, line, says):
+    refused(*line.split(), says=says)
+
+
+def test_a_network_is_closed_when_it_is_new_and_after_unshare(plait, web):
+    def is_open():
+        network = decode(Network, plait.stored()[keys.network(web)].value)
+        return network.is_shared or network.derives_target
+
+    assert not is_open()
+    share(plait, web)
+    assert is_open()
+    plait.ok("network", "unshare", "web")
+    assert not is_open()
+
+
+def test_a_new_port_skips_a_foreign_address(plait, web):
+    share(plait, web)
+    assert plait.ok("port", "create", "a", "--network", "web", "-o", "json").json["addresses"] == ["10.0.0.3"]
+
+
+@pytest.mark.ci
+def test_who_and_why_judge_foreign_senders(plait, web):
+    share(plait, web)
+    plait.ok("group", "create", "db")
+    plait.ok("port", "create", "a", "--network", "web", "--host", "h1", "--group", "db")
+    say_up(plait, "a")
+    assert plait.ok("who", "a").out.startswith("nobody")
+    denied = plait("why", "10.0.0.2", "a:80", "-o", "json").json
+    assert not denied["passes"]
+    plait.ok(*denied["way_out"].split("'")[1].split()[1:])
+    assert f"behind VTEP {RACK}" in plait.ok("why", "10.0.0.2", "a:80").out
+    assert [row["address"] for row in plait.ok("who", "a", "-o", "json").json["sources"]] == ["10.0.0.2"]
+    assert f"behind VTEP {RACK}" in plait.ok("why", "a", "10.0.0.2").out
+
+
+@pytest.mark.parametrize(("protocol", "port"), [(Protocol.UDP, 4789), (Protocol.TCP, 179)])
+def test_the_border_s_ports_are_closed_to_endpoints_only_on_a_host_with_a_border(protocol, port):
+    for border in ("", HOST.border):
+        host = LiveHost(name="h1", vtep="198.19.0.1", vxlan_port=7948, border=border)
+        assert is_closed([host], protocol, RACK, port) is bool(border)
+
+
+def test_only_an_option_that_the_cluster_s_file_changes_is_reported(plait, tmp_path, monkeypatch):
+    monkeypatch.delenv(config.FILE_VARIABLE, raising=False)
+    monkeypatch.setattr(config, "DEFAULT_FILE", own := tmp_path / "own.toml")
+    monkeypatch.setattr(config, "CLUSTER_FILE", cluster := tmp_path / "cluster.toml")
+    cluster.write_text('reach = ["watch", "gossip"]\npath_mtu_bytes = 1400')
+    own.write_text('reach = "watch,gossip"\npath_mtu_bytes = 1450')
+    plait.ok("config", "show", "reach")
+    own.write_text('reach = "watch,evpn"')
+    assert f"option reach in {own} has no effect, because {cluster}" in plait("config", "show", "reach").err
