@@ -23,7 +23,7 @@ from plait.doctor.facts import Finding
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.net import nftables
-from plait.net.firewall import listing, moves
+from plait.net.firewall import legacy, listing, moves
 from plait.net.firewall.matches import ACCEPT, Packet, Unnamed
 from plait.net.firewall.rules import decisions
 from plait.net.host_uplink import firewalls, forwarding
@@ -305,6 +305,19 @@ def test_random_rules_decide_as_judged_and_plait_opens_nothing_but_egress(seed: 
             assert {
                 each.replace("moved", "bridged") for each in moved if each.endswith(str(version))
             } <= after
+
+
+def test_a_long_legacy_table_shows_a_ban_at_once_and_a_policy_within_some_polls() -> None:
+    def polls_after(change: str) -> list[bool]:
+        snapshot = inside(HOST, legacy.Snapshot)
+        sh(change)
+        return [inside(HOST, snapshot.is_outdated) for _ in range(3)]
+
+    bans = "\n".join(f"-A FORWARD -s 11.0.{number >> 8}.{number & 255} -j DROP" for number in range(1200))
+    sh(f"iptables-legacy-restore -w <<END\n*filter\n{bans}\nCOMMIT\nEND")
+    assert polls_after("true") == [False, False, False]
+    assert polls_after("iptables-legacy -w -P FORWARD DROP") == [False, False, True]
+    assert polls_after("iptables-legacy -w -A FORWARD -s 11.9.9.9 -j DROP") == [True, True, True]
 
 
 # -- forwarding
