@@ -63,6 +63,18 @@ def test_a_member_places_the_services_of_its_application(served, member):
     admin.ok("DELETE", "/hosts/rented")
 
 
+def test_only_admins_accept_a_problem(served, member):
+    admin, path = served.client("admin"), "/status/accepted"
+    named = {"code": "disk-low", "object": "h9:/var/lib/plait"}
+    assert member("POST", path, named).status_code == 403
+    assert member("GET", "/status/history").status_code == 403
+    accepted = admin.ok("POST", path, named | {"force": True, "for": "1h"})
+    assert accepted["object"] == "h9:/var/lib/plait"
+    assert accepted in admin.ok("GET", "/status/problems")["items"]
+    assert admin.ok("GET", "/status/history")["items"] == []
+    admin.ok("DELETE", path, named)
+
+
 def test_only_admins_switch_the_host_uplink(served, member):
     admin = served.client("admin")
     assert member("PUT", "/host-uplink", {}).status_code == 403

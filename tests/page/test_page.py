@@ -12,12 +12,14 @@ from tests.support.daemons.etcd import EtcdServer
 from plait.api.access import tokens
 from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
+from plait.model.accepted_problems import Acceptance, AcceptedProblems, object_of
 from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import encode
-from plait.model.entities import PortState
+from plait.model.entities import Health, PortState
+from plait.model.fault_kinds import SERVICE_UNHEALTHY, STALE_NAT
 from plait.model.policy import Action, Direction
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
 
 
 @pytest.fixture(scope="module")
@@ -72,6 +74,26 @@ def test_an_application_shows_a_service_that_runs_nowhere(show, site):
     expect(page.locator(".problems")).to_contain_text("of its services runs")
     site.shop(lambda shop: shop.applications.delete("pad"))
     verdict(page).to_have_text("All is well")
+
+
+def test_an_unhealthy_service_is_marked_and_accepted_problems_leave_all_well(show, site):
+    def commit(*writes):
+        site.call(lambda store: store.commit([], writes))
+
+    key = keys.health("h2")
+    before = site.call(lambda store: store.get([key])).items[key].value
+    unhealthy = SERVICE_UNHEALTHY(service="db", host="h2", container="c").of("application", "pad", "shop")
+    problems = unhealthy, STALE_NAT(error="busy").of("host", "h2")
+    site.shop(lambda shop: shop.applications.place("pad", "db", ["h2"]))
+    commit(Put(key, encode(Health(host="h2", problems=problems))))
+    page = show(view="applications")
+    expect(page.locator("main").get_by_title("fails its health check on h2")).to_be_visible()
+    accepted = (Acceptance(code=found.code, object=object_of(found), reason=MARKUP) for found in problems)
+    commit(Put(keys.ACCEPTED_PROBLEMS, encode(AcceptedProblems(acceptances=tuple(accepted)))))
+    verdict(page).to_have_text("All is well")
+    expect(page.locator("aside p", has_text="Accepted: stale-nat-connections of h2")).to_contain_text(MARKUP)
+    commit(Put(key, before), Delete(keys.ACCEPTED_PROBLEMS))
+    site.shop(lambda shop: shop.applications.delete("pad"))
 
 
 def test_a_dead_host_is_one_problem_and_a_state_filters_its_endpoints(show, site):

@@ -11,6 +11,7 @@ READING = (
     *(f"{kind} list" for kind in ("rule", "addresses", "service", "host", "project")),
     *(f"{kind} list" for kind in ("function", "chain", "mirror", "device", "controller", "api token")),
     "http list",
+    "problem list",
     "proxy list",
     "network show web",
     "subnet show spare",

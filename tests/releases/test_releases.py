@@ -33,7 +33,14 @@ RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.
 
 NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
 NEED_AN_AGENT += ("suggest", "traffic")
-OF_NEWER_KINDS = ("device show", "device config", "http show", "network foreign", "application")
+OF_NEWER_KINDS = (
+    "device show",
+    "device config",
+    "http show",
+    "network foreign",
+    "application",
+    "problem history",
+)
 """No release has objects for these commands in `store.db.gz`."""
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 _UNUSED = (
     r"features\.\w+\.(intent|states|operations|diagnose|manifest)",
     r"features\.(metrics|traffic)",
+    r"features\.alerts\.(watcher|delivery|messages|webhook)",
     r"features\.devices\.namespace",
     r"features\.direct\.(agent|numbering|probes)",
     r"features\.fastpath\.bpf\.programs",

@@ -35,6 +35,7 @@ class Faults:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
         self.reported: tuple[Problem, ...] = ()
         self._host = host
+        self._deploying: tuple[str, ...] = ()
         self._by_source: dict[str, tuple[Problem, ...]] = {}
         self._by_component: dict[str, tuple[Fault, ...]] = {}
         self._watchers: list[Callable[[str], None]] = []
@@ -47,6 +48,7 @@ class Faults:
             components=tuple((name, str(state)) for name, state in states.items()),
             remedies=tuple((name, state.remedy) for name, state in states.items() if state.remedy),
             problems=self.reported,
+            deploying=self._deploying,
             details=tuple(
                 fault.of("host", self._host)
                 for name, faults in self._by_component.items()
@@ -54,6 +56,12 @@ class Faults:
                 if fault.kind != components.kind_of(name)
             ),
         )
+
+    def set_deploying(self, workloads: tuple[str, ...]) -> None:
+        """Replace the services whose absence on this host is no problem at the moment."""
+        if workloads != self._deploying:
+            self._deploying = workloads
+            self.on_change(self.reported)
 
     # -- components
 
@@ -117,5 +125,10 @@ class Faults:
         if not problems:
             del self._by_source[source]
         present = (problem for of_source in self._by_source.values() for problem in of_source)
-        self.reported = tuple(sorted(present, key=lambda fault: fault.is_warning)[:MAX_REPORTED])
+        reported = sorted(present, key=lambda fault: fault.is_warning)
+        if len(reported) > MAX_REPORTED:
+            # Otherwise accepted problems could hide the others, and the verdict would be well.
+            kept = MAX_REPORTED - 1
+            reported[kept:] = [self.problem(fault_kinds.MORE_FAULTS(count=len(reported) - kept))]
+        self.reported = tuple(reported)
         self.on_change(self.reported)

@@ -17,7 +17,7 @@ from starlette.responses import Response, StreamingResponse
 
 from plait.diagnose.live.model import AnySummary, Event, LiveCluster, visible_events
 from plait.diagnose.live.summaries import visible
-from plait.diagnose.problems import ProblemRow, row_of
+from plait.diagnose.problems import AcceptedRow, ProblemRow, accepted_row, row_of
 from plait.diagnose.status import Overview, settled_overview
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
@@ -152,6 +152,7 @@ class Verdict(msgspec.Struct, frozen=True):
 
     well: bool
     problems: list[ProblemRow]
+    accepted: list[AcceptedRow]
 
 
 class SharedVerdict:
@@ -173,13 +174,14 @@ class SharedVerdict:
                 self._last, self._revision = await settled_overview(self._store), revision
                 took_s = process_time() - began_s
                 self._read_at, self._rest_s = monotonic(), REST_PER_CPU_S * took_s if took_s > 0.2 else 0
-            problems = self._last.verdict
+            problems, accepted = self._last.verdict, self._last.accepted
         seen = (
             problems
             if project is None
             else dict.fromkeys(filter(None, (_visible(each, project) for each in problems)))
         )
-        return Verdict(not seen, [row_of(each) for each in seen])
+        rows = [accepted_row(problem, by) for problem, by in accepted if project in (None, problem.project)]
+        return Verdict(not seen, [row_of(each) for each in seen], rows)
 
 
 def _visible(problem: Problem, project: str) -> Problem | None:

@@ -49,6 +49,10 @@ class Configuration:
         """Return the DNS servers of containers."""
         return [str(server) for server in self._parse_settings(self._read_text()).get("dns") or ()]
 
+    def data_root(self) -> Path:
+        """Return the folder of Docker's images and volumes."""
+        return Path(str(self._parse_settings(self._read_text()).get("data-root") or "/var/lib/docker"))
+
     def add_resolver(self) -> bool:
         """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
         text, before = self._read_text(), self.servers()

@@ -13,10 +13,12 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import HostState
+from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
 from plait.model import fault_kinds
+from plait.model.accepted_problems import Acceptance, object_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
@@ -50,6 +52,7 @@ class ProblemRow(TypedDict):
 
     `project` is null for the cluster's own objects. With a warning the object still works, at least in part.
     `code` is stable (docs/reference/faults.md). `explained_by`: the codes of its likely causes in this list.
+    `code` and `object` identify the problem, as `plait problem accept` takes them.
     """
 
     kind: str
@@ -61,6 +64,14 @@ class ProblemRow(TypedDict):
     code: str
     remedy: str
     explained_by: list[str]
+    object: str
+
+
+class AcceptedRow(ProblemRow):
+    """A present problem that is accepted `until` a time, or for good if that is null."""
+
+    until: str | None
+    reason: str | None
 
 
 def row_of(problem: Problem) -> ProblemRow:
@@ -75,7 +86,12 @@ def row_of(problem: Problem) -> ProblemRow:
         "code": problem.code,
         "remedy": problem.remedy,
         "explained_by": list(problem.explained_by),
+        "object": object_of(problem),
     }
+
+
+def accepted_row(problem: Problem, acceptance: Acceptance) -> AcceptedRow:
+    return {**row_of(problem), "until": utc_text(acceptance.until), "reason": acceptance.reason or None}
 
 
 def explained(problems: Sequence[Problem]) -> Iterator[Problem]:
@@ -178,7 +194,7 @@ def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> F
     else:
         kind = fault_kinds.PORT_ERROR if status.state is PortState.ERROR else fault_kinds.PORT_DOWN
         state, fault = status.state.value, kind(host=host, reason=status.reason)
-    return FaultyPort(state, fault.of("port", port.name, port.project))
+    return FaultyPort(state, fault.of("port", port.name, port.project, seen_by=host))
 
 
 async def service_problems(store: Store, hosts: Sequence[HostState], ports: BoundPorts) -> list[Problem]:

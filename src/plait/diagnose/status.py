@@ -3,9 +3,11 @@
 Rule 1: `Overview.verdict` is the only list of problems, and all is well when it is empty.
 Rule 2: it is a function of the store. Agents write there what only they can see (`agent/faults.py`).
 Rule 3: a port, service or published port has `SETTLE_S` to come up or to go, before it counts as a problem.
+Rule 4: a problem that the operator has accepted is in `Overview.accepted` instead.
 """
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterable, Iterator, Set
 from contextlib import aclosing, suppress
@@ -38,6 +40,7 @@ from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
 from plait.model import components, fault_kinds
+from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
 from plait.model.entities import Host, PortState, Problem
 from plait.model.faults import Fault
 from plait.model.membership import Admission
@@ -51,6 +54,8 @@ from plait.store.shared_reads import SharedReads
 SETTLE_S = 3.0
 NO_HOST = fault_kinds.NO_HOST().of("cluster", "")
 _SETTLING = ("port", "service", PUBLISHED, "application")
+_OF_PROJECTS = (PUBLISHED, "application")
+"""The kinds of objects whose problems an agent reports beside those of its host."""
 _Subject = tuple[str, str | None, str]
 
 
@@ -72,6 +77,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     faulty: tuple[FaultyPort, ...] = ()
     has_store: bool = True
     is_split: bool = False
+    acceptances: tuple[Acceptance, ...] = ()
 
     @property
     def ports(self) -> int:
@@ -102,15 +108,20 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """Problems of the host, one line each, and then the numbers of its faulty ports."""
-        return (*(problem.text for problem in self.own_problems), *self.port_counts)
+        """The host's unaccepted problems, one line each, and then the numbers of its faulty ports."""
+        return (*(problem.text for problem in self.unaccepted), *self.port_counts)
+
+    @property
+    def unaccepted(self) -> list[Problem]:
+        """Those of `own_problems` that are in the verdict."""
+        return [problem for problem in self.own_problems if not acceptance_of(problem, self.acceptances)]
 
     @property
     def own_problems(self) -> tuple[Problem, ...]:
-        """The host's part of the verdict, without its ports and its paths to other hosts."""
+        """The host's problems, without those of its ports and of its paths to other hosts."""
         name, health = self.state.host.name, self.state.health
         reported = () if health is None or self.state.lost_by else health.problems
-        of_host = (problem for problem in reported if not problem.peer and problem.kind != PUBLISHED)
+        of_host = (problem for problem in reported if not problem.peer and problem.kind not in _OF_PROJECTS)
         return (
             *(fault.of("host", name) for fault in self._faults()),
             *(replace(problem, kind="host", name=name, project=None) for problem in of_host),
@@ -119,7 +130,9 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def port_counts(self) -> tuple[str, ...]:
         """Lines like "2 ports down"."""
-        counts = Counter(port.state for port in self.faulty)
+        counts = Counter(
+            port.state for port in self.faulty if not acceptance_of(port.problem, self.acceptances)
+        )
         states = ((PortState.ERROR, "in error"), (PortState.DOWN, "down"), (SILENT, "not yet seen"))
         lines = [f"{counted(counts[state], 'port')} {words}" for state, words in states if counts[state]]
         if lines:
@@ -178,6 +191,7 @@ class Overview(msgspec.Struct, frozen=True):
     of_features: tuple[ObjectOverview, ...] = ()
     others: tuple[Problem, ...] = ()
     copies: tuple[str, ...] = ()
+    acceptances: tuple[Acceptance, ...] = ()
 
     @property
     def is_well(self) -> bool:
@@ -185,6 +199,17 @@ class Overview(msgspec.Struct, frozen=True):
 
     @property
     def verdict(self) -> tuple[Problem, ...]:
+        """The problems that are not accepted."""
+        return tuple(problem for problem in self.present if not acceptance_of(problem, self.acceptances))
+
+    @property
+    def accepted(self) -> list[tuple[Problem, Acceptance]]:
+        """The other problems, each with its acceptance."""
+        pairs = ((problem, acceptance_of(problem, self.acceptances)) for problem in self.present)
+        return [(problem, acceptance) for problem, acceptance in pairs if acceptance]
+
+    @property
+    def present(self) -> tuple[Problem, ...]:
         """All problems, causes before their effects."""
         problems = (
             *(fault_kinds.STORE.quoting(text).of("store", "") for text in self.problems),
@@ -238,13 +263,16 @@ async def overview(store: Store) -> Overview:
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
-            shared.snapshots([keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED, keys.APPLICATIONS]),
+            shared.snapshots(
+                [keys.FLOATING, keys.PUBLICATIONS, keys.ADMITTED, keys.APPLICATIONS, keys.ACCEPTED_PROBLEMS]
+            ),
             admission_problems(shared),
             reported_problems(shared),
         ),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
-    floating, published, admitted, applications = snapshots
+    floating, published, admitted, applications, accepted = snapshots
+    acceptances = next(readable(AcceptedProblems, accepted.items), AcceptedProblems()).in_force(time.time())
     held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known
@@ -261,13 +289,14 @@ async def overview(store: Store) -> Overview:
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
     hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
     return Overview(
-        tuple(replace(host, is_split=is_split) for host in hosts),
+        tuple(replace(host, is_split=is_split, acceptances=acceptances) for host in hosts),
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
         others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported),
         copies=await _hosts_with_copy(shared, known, members),
+        acceptances=acceptances,
     )
 
 
@@ -315,6 +344,8 @@ def _keep_lasting(current: Overview, lasting: Set[_Subject]) -> Overview:
     """Return an overview without the problems of settling objects, but for the `lasting` ones."""
 
     def counts(problem: Problem) -> bool:
+        if acceptance_of(problem, current.acceptances):
+            return True  # It stays listed.
         return problem.kind not in _SETTLING or (problem.kind, problem.project, problem.name) in lasting
 
     hosts = (

@@ -8,7 +8,7 @@ from typing import Literal, TypedDict
 from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
 from plait.doctor import faults
-from plait.doctor.checks import agents, cluster, devices, paths, programs, switch, underlay
+from plait.doctor.checks import agents, cluster, devices, disks, paths, programs, switch, underlay
 from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, gather
 from plait.intent.errors import IntentError
 from plait.model.typos import did_you_mean
@@ -16,7 +16,7 @@ from plait.net.namespaces import NamespaceUnusable, NoSuchNamespace
 
 CHECKS: dict[str, Callable[[Facts], Results]] = {
     "kernel": switch.kernel,
-    "disk": agents.disk,
+    "disk": disks.disk,
     "switch": switch.switch,
     "datapath": switch.datapath,
     "underlay": underlay.underlay,

@@ -24,8 +24,15 @@ AGENT_OTHER_HOST = FaultKind(
 )
 DISK_LOW = _warning(
     "disk-low",
-    "the disk of {folder} has {free} KiB left, so the state cache may not be saved",
+    "the disk of {folder} is {percent} % full, with {free} MiB left",
     "free disk space there",
+    subject="{folder}",
+)
+INODES_LOW = _warning(
+    "disk-inodes-low",
+    "the disk of {folder} has only {free} inodes left",
+    "remove unused files there",
+    subject="{folder}",
 )
 UNDERLAY_SHARED = FaultKind(
     "underlay-shared",

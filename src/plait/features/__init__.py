@@ -214,6 +214,14 @@ FEATURES = (
         (Command("traffic", "Who talks to whom, by group, service and name.", _CHECKS, "events", "events"),),
     ),
     Feature(
+        "alerts",
+        (RECORDS, PARTS, API),
+        (
+            Command("problem", "List present and past problems, or accept one.", _CHECKS, "events", "audit"),
+            Command("notify", "Send problems to ntfy, Slack, Discord or a URL.", _CHECKS, "events", "audit"),
+        ),
+    ),
+    Feature(
         "metrics",
         (),
         (Command("metrics", "Metrics of this host, for Prometheus.", _CHECKS, "events", "audit"),),

@@ -813,6 +813,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     `kind` and `name` identify the object; `project` is None for the cluster's own objects. `text` has the
     fault and its remedy. `is_warning`: the object still works, at least in part. `peer`: the other host, for
     a path between two. The other fields are as in `faults.py`; an older agent's report has no `code`.
+    `seen_by`: for an object of a project, the host whose agent has to run for the problem to show.
     """
 
     kind: str
@@ -826,6 +827,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     remedy: str = ""
     subject: str = ""
     explained_by: tuple[str, ...] = ()
+    seen_by: str = ""
 
 
 Barriers = tuple[tuple[str, int], ...]
@@ -838,6 +840,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     `contacts`: the connections to hosts that it had traffic for, if this host encrypts. `problems`: all
     others that the agent has found; they don't keep it from being `ready`. `details`: the faults that
     have a subject among the components' states. `remedies`: by component, the one that ends its state.
+    `deploying`: the services whose new container waits for its start, as APPLICATION/SERVICE.
     """
 
     kind: ClassVar[str] = "health"
@@ -849,6 +852,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     problems: tuple[Problem, ...] = ()
     details: tuple[Problem, ...] = ()
     remedies: tuple[tuple[str, str], ...] = ()
+    deploying: tuple[str, ...] = ()
 
     @property
     def ready(self) -> bool:

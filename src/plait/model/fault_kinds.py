@@ -88,6 +88,7 @@ DUPLICATE_ADDRESS = FaultKind(
     "delete one of the two ports",
     explained_by=(STORE_NOT_ACCEPTED.code,),
     layout=WITHOUT_REMEDY,
+    subject="{address}",
 )
 HOST_UNREACHABLE = FaultKind(
     "host-unreachable",
@@ -129,10 +130,14 @@ AGENT_SILENT = FaultKind(
 
 # -- a host, as its agent reports it
 
+MORE_FAULTS = _warning(
+    "more-faults", "it has {count} more problems than its report can hold", "fix the others to see them"
+)
 REFUSED_RECORD = FaultKind(
     "record-refused",
     "the record of {name} is refused ({reason})",
     "upgrade this host, or repair the record ('plait audit')",
+    subject="{name}",
 )
 REFUSED_ANNOUNCEMENT = FaultKind(
     "announcement-refused", "{refusal}", "upgrade this host, or correct the host or router that announces it"
@@ -150,11 +155,13 @@ FAILED_OBSERVER = _warning(
     "observer-failed",
     "the agent's part {part} has failed and starts again, {error}",
     "traffic goes on; report this with the file of 'plait bundle'",
+    subject="{part}",
 )
 FAILED_PART = FaultKind(
     "part-failed",
     "the agent's part {part} has failed ({error})",
     "the agent restarts it; if this stays, report it with the file of 'plait bundle'",
+    subject="{part}",
 )
 REPEATED_RESTARTS = FaultKind(
     "agent-restarts",
@@ -217,16 +224,19 @@ INTERNAL_EGRESS = FaultKind(
     "internal-network-egress",
     "Docker's internal network {network} has egress, {reason}",
     "{remedy}, and restart the agent",
+    subject="{network}",
 )
 ADOPTION_LOST = FaultKind(
     "adoption-lost",
     "Docker's network {network!r} was adopted, but has the driver {driver} now",
     "run 'plait docker adopt {network}' on its host, or add --undo to leave it so",
+    subject="{network}",
 )
 ADOPTION_UNFINISHED = FaultKind(
     "adoption-unfinished",
     "Docker's network {network!r} is missing or lacks containers ({reason})",
     "the agent keeps trying; 'plait docker adopt --undo {network}' returns to a bridge",
+    subject="{network}",
 )
 SUBNETS_UNRESERVED = _warning(
     "adopted-subnets-unreserved",
@@ -237,25 +247,32 @@ ADOPTED_SUBNET_TAKEN = _warning(
     "adopted-subnet-taken",
     "Docker's network {other!r} overlaps {prefix} of the adopted network {network!r}",
     "remove it, or run 'plait docker adopt --renumber {other}' on its host",
+    subject="{other}",
 )
 PARTLY_FILTERED = _warning(
     "container-partly-filtered",
     "container {container!r} is also on {networks}, where its security groups do not apply",
     "use only Plait's networks, without plait.gateway=docker",
+    subject="{container}",
 )
 _MISSES = "firewall rule {rule} misses network {network!r}, "
 RULE_MISSES_TRANSLATED = _warning(
     "rule-misses-translated",
     _MISSES + "whose addresses the host does not see",
     "run 'plait host-uplink set --routed'",
+    subject="{network}",
 )
 RULE_MISSES_OVERLAPPING = _warning(
     "rule-misses-overlapping",
     _MISSES + "whose subnet {prefix} is public or overlaps another on this host",
     "choose another subnet",
+    subject="{network}",
 )
 RULE_ONLY_FOR_BRIDGES = _warning(
-    "rule-only-for-bridges", _MISSES + "which is on no bridge of Docker's", "add the same rule for {prefix}"
+    "rule-only-for-bridges",
+    _MISSES + "which is on no bridge of Docker's",
+    "add the same rule for {prefix}",
+    subject="{network}",
 )
 _HAS_RULE = "this host's firewall has '{rule}' ({tool}, table {table}), "
 _ADD_RULE = "{command_or_advice}"
@@ -272,12 +289,16 @@ FIREWALL_WILL_DROP_EGRESS = _warning(
     check="forwarding",
 )
 FIREWALL_DROPS_PORT = _warning(
-    "firewall-drops-port", _HAS_RULE + "which closes {traffic}", "to open it, " + _ADD_RULE
+    "firewall-drops-port",
+    _HAS_RULE + "which closes {traffic}",
+    "to open it, " + _ADD_RULE,
+    subject="{traffic}",
 )
 FIREWALL_UNJUDGED = _warning(
     "firewall-unjudged",
     _HAS_RULE + "whose verdicts Plait can't read, so it has opened nothing for {traffic}",
     "if that is blocked, " + _ADD_RULE,
+    subject="{traffic}",
 )
 FIREWALL_UNREADABLE = _warning(
     "firewall-unreadable",
@@ -301,6 +322,7 @@ MTU_KEPT = _warning(
     "endpoint-mtu",
     "port {port!r} keeps its MTU of {mtu}, but its network now has {new_mtu}, so it depends on ICMP errors",
     "unplug it and plug it in again",
+    subject="{port}",
 )
 _NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}' prints"
 TAP_MAC = FaultKind(
@@ -485,17 +507,37 @@ SERVICE_STOPPED = FaultKind(
     "service {service!r} runs nowhere",
     "deploy it on {hosts}, or see 'docker compose logs {service}' there",
     explained_by=HOST_FAILURES,
+    subject="{service}",
+)
+_of_replica = partial(FaultKind, subject="{service}@{host}")
+REPLICA_STOPPED = _of_replica(
+    "application-replica-stopped",
+    "service {service!r} does not run on {host}",
+    "deploy it there, or see 'docker compose logs {service}' there",
+    is_warning=True,
+)
+SERVICE_UNHEALTHY = _of_replica(
+    "application-service-unhealthy",
+    "service {service!r} fails its health check on {host}",
+    "see 'docker logs {container}' and 'docker inspect {container}' there",
+)
+SERVICE_RESTARTS = _of_replica(
+    "application-service-restarts",
+    "service {service!r} keeps restarting on {host}",
+    "see 'docker logs {container}' there",
 )
 SERVICE_UNPLACED = _warning(
     "application-service-unplaced",
     "service {service!r} has no host, and runs {where}",
     "run 'plait application place {application} {service} HOST{options}', and deploy it there",
+    subject="{service}",
 )
 SERVICE_OPEN = _warning(
     "application-service-open",
     "service {service!r} has no security group, unlike most others",
     "run 'plait group create {application}-{service} --container {application}/{service}{options}', and add "
     "its rules",
+    subject="{service}",
 )
 SERVICE_MISPLACED = FaultKind(
     "application-service-misplaced",

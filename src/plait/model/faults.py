@@ -26,7 +26,9 @@ class Fault:
     def problem(self) -> str:
         return Message.ending_in(self.text, self.remedy).problem
 
-    def of(self, kind: str, name: str, project: str | None = None, *, peer: str = "") -> Problem:
+    def of(
+        self, kind: str, name: str, project: str | None = None, *, peer: str = "", seen_by: str = ""
+    ) -> Problem:
         """Return the fault as the problem of an object."""
         return Problem(
             kind=kind,
@@ -40,6 +42,7 @@ class Fault:
             remedy=self.remedy,
             subject=self.subject,
             explained_by=self.kind.explained_by,
+            seen_by=seen_by,
         )
 
 
@@ -48,7 +51,8 @@ class FaultKind:
     """`code` never changes. `text` and `remedy` are templates of `str.format`, which `layout` joins.
 
     `explained_by`: the codes of the faults that can cause it. `check`: the doctor's check that examines it.
-    `subject`: a template for the thing on a host that has the fault, by which `plait why` finds it.
+    `subject`: a template for the part of the object that has the fault. It distinguishes faults of one
+    kind on one object, for `plait why`, for acceptances and for notifications.
     """
 
     code: str

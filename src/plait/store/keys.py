@@ -298,6 +298,9 @@ loss = KeyPattern[str, str]("problems/lost/{store}/{change}")
 """A change of policy in a former store that this one lacks, by a digest of its result; without a lease."""
 LOSSES = loss.prefix()
 
+ACCEPTED_PROBLEMS = ROOT + "accepted-problems/all"
+"""The problems that are no part of the verdict of health."""
+
 mesh_host = KeyPattern[str]("mesh/{name}")
 """A host's part in the mesh: public keys, endpoints and address. It lasts as long as the host is known."""
 MESH = mesh_host.prefix()
@@ -418,6 +421,9 @@ RESERVED_PORTS = ROOT + "reserved/host-uplink"
 api_token = KeyPattern[str]("api/token/{name}")
 """A token of the API, with its hash."""
 API_TOKENS = api_token.prefix()
+
+SECRETS = ROOT + "secret/"
+"""Features' credentials for other services. Only managers write them; no export or bundle has them."""
 
 elected = KeyPattern[str]("elected/{work}")
 """The process that is elected for a task which one of many frontends has to do; under its lease."""

@@ -243,6 +243,7 @@ _CORE = (
     RecordKind(keys.claim.pattern, LOCAL | BUNDLED),
     RecordKind(keys.elected.pattern, LOCAL | BUNDLED),
     RecordKind(keys.observation.pattern, LOCAL),
+    RecordKind(keys.ACCEPTED_PROBLEMS, BUNDLED),
     RecordKind(keys.rekey.pattern, BUNDLED),
     RecordKind(keys.leftover.pattern, BUNDLED),
     RecordKind(keys.swarm("{pool}", "{address}"), BUNDLED),

@@ -6,8 +6,10 @@ import pytest
 from tests.lab.docker.containers import problems
 from tests.lab.docker.outage import needs_store
 
+from plait.diagnose.status import overview
 from plait.lab.errors import CommandError
 from plait.lab.waiting import wait_until
+from plait.model.accepted_problems import identity_of
 
 SERVER = "image: lab, command: [httpd, -f], stop_signal: SIGKILL, restart: always"
 
@@ -49,6 +51,19 @@ def test_another_host_s_service_starts_only_by_compose_run_until_it_is_placed_he
     place("db", "h2")
     compose("up", "--detach")
     assert state(engines, "db")["Running"]
+
+
+@needs_store("the verdict")
+def test_a_crash_loop_is_reported_until_the_container_is_removed(lab, compose, tmp_path):
+    def is_reported():
+        verdict = lab.frontend.run(lambda intent: overview(intent.store)).verdict
+        return ("application-service-restarts", "pad:app@h2") in map(identity_of, verdict)
+
+    (crashing := tmp_path / "crashing.yaml").write_text('services: {app: {command: [sh, -c, "exit 1"]}}')
+    compose(f"--file={crashing}", "up", "--detach", "app")
+    wait_until(is_reported, "the loop is reported", timeout_s=60, every_s=0.5)
+    compose("rm", "--stop", "--force", "app")
+    wait_until(lambda: not is_reported(), "the report ends")
 
 
 @pytest.mark.slow

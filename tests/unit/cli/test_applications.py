@@ -11,11 +11,16 @@ from tests.releases.running import restore_store
 
 from plait.intent import Intent
 from plait.model.applications import Application, ApplicationService, running_ports
+from plait.model.codec import encode
 from plait.model.containers import ContainerIndex, listed_name
-from plait.model.entities import Port
+from plait.model.entities import Health, Port
+from plait.model.fault_kinds import SERVICE_RESTARTS
+from plait.store import keys
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 from .conftest import Cli
+from .test_verdict import health
 
 RELEASE = Path(__file__).parents[2] / "releases/b61fbb31"
 SHOP = "applications: {shop: {placement: {web: h1, api: h1, db: h1, worker: [h2]}}}"
@@ -66,6 +71,19 @@ def test_the_status_names_the_services_that_run_nowhere_or_have_no_host(plait: C
         "service 'worker' has no host, and runs on h2",
         "none of its services runs",
     }
+
+
+def test_each_host_of_a_placement_counts_and_speaks_only_for_itself(plait: Cli) -> None:
+    plait.ok("application", "place", "shop", "api", "h1", "h2")
+    assert problems(plait) == ["service 'api' does not run on h2"]
+    loop = SERVICE_RESTARTS(service="api", host="h2", container="c").of("application", "shop", "default")
+    plait.put(health("h1", loop))
+    assert problems(plait) == ["service 'api' does not run on h2"]
+    plait.put(health("h2", loop))
+    assert problems(plait) == ["service 'api' keeps restarting on h2"]
+    assert "h2: service" not in plait("status").out
+    plait.put(Put(keys.health("h2"), encode(Health(host="h2", deploying=("shop/api",)))))
+    assert problems(plait) == []
 
 
 def test_the_status_names_an_open_service_of_a_closed_application_until_its_remedy_is_run(plait: Cli) -> None:

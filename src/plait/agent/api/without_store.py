@@ -133,12 +133,14 @@ class WithoutStore(Part):
             is_since_exact=is_exact and self._notes.since is not None,
             has_gossip=self._has_gossip,
             is_cluster=bool(self._notes.members),
-            silent={
-                name: host.silent_since for name, host in self._notes.hosts.items() if self._is_silent(name)
-            },
+            silent=self.silent_hosts(),
             records=records,
             unknown_groups=tuple(id for id in groups if keys.group(id) not in records),
         )
+
+    def silent_hosts(self) -> dict[str, float | None]:
+        """Return the hosts without a sign of life, and since when. Without gossip, none is known."""
+        return {name: host.silent_since for name, host in self._notes.hosts.items() if self._is_silent(name)}
 
     def _outage_reason(self) -> str:
         state = self._engine.faults.state("store", STARTING)

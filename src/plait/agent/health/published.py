@@ -131,4 +131,4 @@ def _problem(publication: Publication, port: Port, listeners: Collection[SocketE
         fault = fault_kinds.PUBLISHED_LOCAL(endpoint=endpoint, port=number, address=bound[0])
     else:
         fault = fault_kinds.PUBLISHED_CLOSED(endpoint=endpoint, port=number)
-    return fault.of("published", publication.shown_name, publication.project)
+    return fault.of("published", publication.shown_name, publication.project, seen_by=port.host or "")

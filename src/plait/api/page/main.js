@@ -49,7 +49,7 @@ function Workspace({ session }) {
   const live = useLive(session.expire);
   const project = session.user.project ?? address.project;
   const verdict = useVerdict(live.rows);
-  const found = JSON.stringify(verdict.value?.problems);
+  const found = JSON.stringify(verdict.value);
   const cluster = useMemo(() => new Cluster(live.rows ?? [], project, verdict.value), [live.rows, project, found]);
   const folded = useMemo(() => {
     const rows = live.rows?.filter((row) => !cluster.isPlumbing(row));

@@ -8,6 +8,7 @@ OF_MANAGERS = (
     keys.POOL,
     keys.ROOT + "api/",
     keys.ROOT + "bgp/",
+    keys.SECRETS,
     keys.REKEY,
     keys.ROOT + "observation/",
     keys.SEALED,

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.containers.describing import Describer, is_labelled, lacks_default_route, member_of
 from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.leftovers import Leftovers
 from plait.docker.containers.placement import MovedProject, PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
@@ -95,6 +96,7 @@ class ContainerFollower:
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
         self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler)
         self._dns_servers = DnsServers(site, networks, self._engine)
+        self._health = ApplicationHealth(site.own.records, site.engine.faults)
         self.guard = PlacementGuard(site, self._engine, self._queue)
         self.guard.on_change = self._judge_again
         self._running: dict[str, Container] = {}
@@ -237,6 +239,7 @@ class ContainerFollower:
             *recorded,
             *self._running,
             *self._guests,
+            *self._health.ids,
             *self._refused.losses,
             *self._roster.entries,
         }:
@@ -280,6 +283,7 @@ class ContainerFollower:
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 container = await self._engine.container(id)
+            self._health.note(id, container)
             await self._leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
             if refusal := self._refused.follow(id, container):

@@ -1,15 +1,12 @@
 """The agent of this host, and the other hosts as their agents report them."""
 
 import os
-import shutil
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
-from plait.agent.preflight import unwritable
 from plait.agent.restarts import last_error
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results
@@ -21,8 +18,6 @@ from plait.model.faults import Fault, FaultKind
 
 if TYPE_CHECKING:
     from plait.diagnose.status import HostOverview
-
-_LEAST_FREE_BYTES = 16 << 20
 
 _EXAMINED = ("store", "cluster", "host", "path", "port")
 """The kinds of objects whose faults the other checks explain."""
@@ -49,16 +44,6 @@ async def agent(facts: Facts) -> Results:
         explained += ("store", "reach by watch", "view") if isinstance(facts.cluster, Exception) else ()
         for fault in _components(status["components"], status.get("remedies", {}), but=explained):
             yield Finding(fault)
-
-
-async def disk(facts: Facts) -> Results:
-    """The agent can write its state cache and its socket."""
-    state_dir = Path(facts.config.state_dir)
-    for folder in (state_dir, Path(facts.config.socket).parent):
-        if problem := unwritable(folder):
-            yield Finding(faults.UNWRITABLE.quoting(problem))
-    if state_dir.is_dir() and (free := shutil.disk_usage(state_dir).free) < _LEAST_FREE_BYTES:
-        yield Finding(faults.DISK_LOW(folder=state_dir, free=free >> 10))
 
 
 async def hosts(facts: Facts) -> Results:

@@ -87,6 +87,11 @@ CLUSTER_FAULTS = Metric(
     "The same problems by their code. A code without one is absent.",
     ("code",),
 )
+CLUSTER_ACCEPTED = Metric(
+    "plait_cluster_accepted_problems",
+    "gauge",
+    "Present problems that are accepted, and so not counted above.",
+)
 CLUSTER_HOSTS = Metric(
     "plait_cluster_hosts", "gauge", "Known hosts: ok, degraded, resting (agent stopped) or dead.", ("state",)
 )

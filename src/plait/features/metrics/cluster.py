@@ -26,6 +26,7 @@ async def cluster_samples(store: Store) -> list[Sample]:
         catalogue.CLUSTER_PROBLEMS(warnings[False], "error"),
         catalogue.CLUSTER_PROBLEMS(warnings[True], "warning"),
         *(catalogue.CLUSTER_FAULTS(count, code) for code, count in sorted(codes.items())),
+        catalogue.CLUSTER_ACCEPTED(len(seen.accepted)),
         *(catalogue.CLUSTER_HOSTS(hosts[state], state) for state in _STATES),
         catalogue.CLUSTER_VNIS(len((await store.snapshot(keys.VNIS)).items)),
         catalogue.CLUSTER_ADDRESSES(max(subnets.values(), default=0)),
@@ -36,4 +37,4 @@ async def cluster_samples(store: Store) -> list[Sample]:
 def _state(host: HostOverview) -> str:
     if host.state.health is None or host.state.lost_by:
         return "resting" if host.state.alive else "dead"
-    return "degraded" if host.own_problems else "ok"
+    return "degraded" if host.unaccepted else "ok"

@@ -96,6 +96,7 @@ class ContainerState(EngineObject, frozen=True, kw_only=True):
     health: Health | None = None
     restarting: bool = False
     started_at: str = _NEVER
+    finished_at: str = _NEVER
     pid: int = 0
     exit_code: int = 0
 
@@ -164,6 +165,8 @@ class Container(EngineObject, frozen=True, kw_only=True):
     config: ContainerConfig
     network_settings: NetworkSettings
     host_config: _HostConfig = _HostConfig()
+    created: str = _NEVER
+    restart_count: int = 0
     image: str = ""
     path: str = ""
     args: list[str] | None = None

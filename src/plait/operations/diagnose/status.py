@@ -10,11 +10,12 @@ import click
 from msgspec.structs import replace
 
 from plait.diagnose.agent_view import AgentView
-from plait.diagnose.problems import PairOfHosts, ProblemRow, line_of, row_of
+from plait.diagnose.problems import AcceptedRow, PairOfHosts, ProblemRow, accepted_row, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
 from plait.model.entities import Problem
+from plait.model.messages import Message
 from plait.net.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
 from plait.operations.operation import Context, operation
@@ -90,7 +91,8 @@ class ChainStatus(TypedDict):
 class StatusAnswer(TypedDict):
     """The state of the cluster, with the numbers of floating IPs and published ports.
 
-    `problems` is the whole verdict: `well` is true when it is empty. `notices` are no part of it.
+    `problems` is the whole verdict: `well` is true when it is empty. `notices` and `accepted` are no part
+    of it.
     """
 
     well: bool
@@ -102,6 +104,7 @@ class StatusAnswer(TypedDict):
     pairs: list[PairRow]
     chains: list[ChainStatus]
     notices: list[str]
+    accepted: list[AcceptedRow]
 
 
 class ViewRow(TypedDict):
@@ -123,10 +126,11 @@ class StatusFromAgent(StatusAnswer):
 )
 @watch_option
 async def status(context: Context, wait_s: float | None, watch: bool) -> Result[StatusAnswer]:
-    """Show the health of the store, and of all hosts, ports, services and chains.
+    """Show the health of the store, and of all hosts, ports, services, applications and chains.
 
     All is well when every declared object is in force, and was seen to work as far as Plait can see. A port
     or service that is not ready gets 3 seconds to come up or to be deleted before it counts as a problem.
+    One that 'plait problem accept' has accepted is listed, and does not count.
 
     Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer; the
     command then shows the view of this host's agent, if one runs.
@@ -232,11 +236,12 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
         "pairs": [_pair_row(pair) for pair in seen.pairs],
         "chains": _chain_rows(seen),
         "notices": seen.notices,
+        "accepted": [accepted_row(*pair) for pair in seen.accepted],
     }
 
 
 def _text(seen: Overview) -> Iterator[Block]:
-    yield from (*(f"store: {problem}" for problem in seen.problems), "")
+    yield from (*(line_of(problem) for problem in seen.verdict if problem.kind == "store"), "")
     if not seen.hosts:
         yield from (*_problems(seen), NO_HOST.text)
         return
@@ -260,6 +265,7 @@ def _findings(seen: Overview) -> Iterator[str]:
                 f"{host.unguarded_because}"
             )
     yield from _problems(seen)
+    yield from _accepted(seen)
     yield from seen.notices[:PROBLEMS_SHOWN]
     if more := len(seen.notices[PROBLEMS_SHOWN:]):
         yield f"{counted(more, 'more notice')} ('plait status -o json' lists all)"
@@ -284,6 +290,16 @@ def _problems(seen: Overview) -> Iterator[str]:
         yield from map(line_of, problems[:PROBLEMS_SHOWN])
         if more := len(problems[PROBLEMS_SHOWN:]):
             yield f"{kind}: {counted(more, 'more problem')} ('plait status -o json' lists all)"
+
+
+def _accepted(seen: Overview) -> Iterator[str]:
+    """Yield the first accepted problems without their remedies, which the operator has declined."""
+    accepted = seen.accepted
+    for problem, acceptance in accepted[:PROBLEMS_SHOWN]:
+        until = f" until {utc_text(acceptance.until)}" if acceptance.until else ""
+        yield f"accepted{until}: {Message.ending_in(line_of(problem), problem.remedy).problem}"
+    if more := len(accepted[PROBLEMS_SHOWN:]):
+        yield f"{counted(more, 'more accepted problem')} ('plait problem list' lists all)"
 
 
 def _backups(seen: Overview) -> Iterator[str]:

@@ -38,7 +38,17 @@ export class Cluster {
       .filter((row) => this.covers(row))
       .sort((one, other) => compare(shownName(one), shownName(other)));
     this.#kinds = Map.groupBy(own, (row) => row.kind);
-    this.#complete(verdict?.problems ?? []);
+    this.problems = verdict?.problems ?? [];
+    this.accepted = (verdict?.accepted ?? []).filter((problem) => this.covers(problem));
+    this.#kinds.set("host", this.all("host").map((host) => this.#withoutAccepted(host)));
+    this.#complete(this.problems);
+  }
+
+  /** Return a host as ok if all its problems are accepted. Only the verdict knows that. */
+  #withoutAccepted(host) {
+    const isOwn = ({ kind, name }) => kind === "host" && name === host.name;
+    const isOk = host.state === "degraded" && this.accepted.some(isOwn) && !this.problems.some(isOwn);
+    return isOk ? { ...host, state: "ok" } : host;
   }
 
   /** Whether Plait has created an object for itself. One that is failing has to be seen, and does not count. */

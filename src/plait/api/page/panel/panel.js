@@ -20,7 +20,10 @@ const KEYS = [
 ];
 
 export function Panel({ address, cluster, live, problems, verdict }) {
-  if (!address.select) return html`<${Attention} problems=${problems} isUnknown=${live.outage || !verdict.value} />`;
+  if (!address.select) {
+    const isUnknown = live.outage || !verdict.value;
+    return html`<${Attention} problems=${problems} accepted=${cluster.accepted} isUnknown=${isUnknown} />`;
+  }
   const row = cluster.selectable(address.select);
   const { caption, name, facts } = row
     ? {
@@ -65,7 +68,7 @@ function cellOf(cluster, { select, by }) {
   };
 }
 
-function Attention({ problems, isUnknown }) {
+function Attention({ problems, accepted, isUnknown }) {
   const [shown, more] = useLimit(problems, 20);
   const calm = isUnknown ? "New problems are not visible" : "Nothing needs attention";
   return html`<aside class="card" aria-label="Problems">
@@ -83,6 +86,11 @@ function Attention({ problems, isUnknown }) {
       )}
     </ul>
     ${more}
+    ${accepted.map(
+      ({ code, object, until, reason, text }) => html`<p class="quiet" title=${text}>
+        ${joined(`Accepted: ${code} of ${object}`, until && `until ${new Date(until).toLocaleString("sv")}`, reason)}
+      </p>`,
+    )}
     <p class="keys">${KEYS.map(([key, effect]) => html`<span><kbd>${key}</kbd> ${effect}</span>`)}</p>
   </aside>`;
 }

@@ -64,6 +64,17 @@ function placementCells({ placement, modes }, service, running) {
   return [hosts.join(", ") || "no host", running.join(", ") || idle];
 }
 
+/** Return a service's name, with a mark for each of its problems. Their objects end in ":SERVICE[@HOST]". */
+function serviceCell(cluster, application, service) {
+  const isOwn = ({ kind, name, project, object }) =>
+    kind === "application" &&
+    cluster.named(kind, name, project) === application &&
+    object.split(/[:@]/)[1] === service;
+  const mark = ({ severity, text }) =>
+    html`<span class="named" title=${text}><${Mark} state=${severity === "error" ? "error" : "degraded"} /></span>`;
+  return html`<span class="named"><b>${service}</b>${application && cluster.problems.filter(isOwn).map(mark)}</span>`;
+}
+
 function Application({ cluster, rows, title }) {
   const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
   const [{ project }] = rows;
@@ -76,7 +87,7 @@ function Application({ cluster, rows, title }) {
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
     return [
-      html`<b>${name}</b>`,
+      serviceCell(cluster, application, name),
       html`<${Links} rows=${containers} limit=${4} />`,
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
       ...(application ? placementCells(application, name, hosts) : [hosts.join(", ")]),

@@ -1,0 +1,166 @@
+"""The incidents that follow from a series of verdicts, and the events that are worth a message. Pure.
+
+Rule 1: a start or an end is due when it has lasted `HOLD_S`, so deployments and restarts send nothing.
+Rule 2: a due event takes along all that are half as old, so a failure and its consequences are one message.
+Rule 3: the more often a problem has returned, the later its end is due. That bounds its messages.
+Rule 4: a problem does not end while the host that has reported it is silent.
+"""
+
+from collections.abc import Callable, Iterable, Set
+
+from msgspec.structs import replace
+
+from plait.features.alerts.model import Incident, Stage
+from plait.model.accepted_problems import identity_of
+from plait.model.entities import Problem
+
+RECORD_S = 10.0
+"""A shorter problem leaves no record."""
+HOLD_S = 60.0
+DAY_S = 86400.0
+END_HOLDS_S = (HOLD_S, HOLD_S, 3600.0, 6 * 3600.0)
+"""The hold of an end, by the number of that problem's ends in the day before."""
+BRIEF_WINDOW_S, BRIEF_SUM_S = 900.0, 450.0
+"""A problem that never lasts `HOLD_S` is due once it has filled this much of that window."""
+MAX_INCIDENTS, MAX_OPEN, MAX_AGE_S = 200, 100, 90 * DAY_S
+_TEXT_BYTES, _NAME_BYTES = 600, 150
+"""With these limits a journal fits into one commit."""
+
+
+class Journal:
+    """`incidents`: the oldest first."""
+
+    def __init__(self, incidents: Iterable[Incident] = ()) -> None:
+        self.incidents = list(incidents)
+
+    def observe(self, problems: Iterable[Problem], now: float, *, silent: Set[str] = frozenset()) -> None:
+        """Start and end incidents by the present problems. `silent`: the hosts that report nothing."""
+        present: dict[tuple[str, str], Problem] = {}
+        for bounded in map(_bounded, problems):
+            present.setdefault(identity_of(bounded), bounded)
+        for index, incident in enumerate(self.incidents):
+            if _is_closed(incident):
+                continue
+            if problem := present.pop(identity_of(incident.problem), None):
+                self.incidents[index] = _continued(incident, problem, now)
+            elif incident.ended is None and not _is_hidden(incident, silent):
+                self.incidents[index] = replace(incident, ended=max(now, incident.started))
+        capacity = max(0, MAX_OPEN - sum(not _is_closed(incident) for incident in self.incidents))
+        self.incidents += [Incident(problem=new, started=now) for new in present.values()][:capacity]
+        self._forget(now)
+
+    def announce(self, now: float, is_muted: Callable[[Problem], bool]) -> None:
+        """Make events due by rules 1 to 3. A muted problem has no start, but a start always gets its end."""
+        waits_s: dict[int, float] = {}
+        for index, incident in enumerate(self.incidents):
+            if incident.ended is None and incident.due is Stage.NONE and not is_muted(incident.problem):
+                waits_s[index] = incident.started + self._start_hold_s(incident, now) - now
+            elif incident.ended is not None and incident.due is Stage.START:
+                waits_s[index] = incident.ended + self._end_hold_s(incident) - now
+        if all(wait_s > 0 for wait_s in waits_s.values()):
+            return
+        for index, wait_s in waits_s.items():
+            if wait_s <= HOLD_S / 2:
+                incident = self.incidents[index]
+                self.incidents[index] = replace(incident, due=Stage(incident.due + 1))
+
+    def unsent(self) -> list[Incident]:
+        """Return the incidents of the next message."""
+        return [incident for incident in self.incidents if incident.sent < incident.due]
+
+    def mark_sent(self, sent: Iterable[Incident]) -> None:
+        """Note that the receiver has a result of `unsent`. More may have become due since."""
+        stages = {(identity_of(incident.problem), incident.started): incident.due for incident in sent}
+        for index, incident in enumerate(self.incidents):
+            if stage := stages.get((identity_of(incident.problem), incident.started)):
+                self.incidents[index] = replace(incident, sent=stage, due=max(stage, incident.due))
+
+    def withdraw(self) -> None:
+        """Forget all messages, because there is no receiver. A later one gets the problems of its time."""
+        self.incidents = [replace(incident, due=Stage.NONE, sent=Stage.NONE) for incident in self.incidents]
+
+    def recorded(self, now: float) -> tuple[Incident, ...]:
+        """Return the incidents that are worth saving."""
+        return tuple(incident for incident in self.incidents if not _is_brief(incident, now))
+
+    def is_settled(self, now: float) -> bool:
+        """Whether the last start or end is so old that rule 1 has decided on it."""
+        events = (incident.ended or incident.started for incident in self.incidents)
+        return all(abs(now - event) > 2 * HOLD_S for event in events)
+
+    @property
+    def has_open(self) -> bool:
+        return not all(map(_is_closed, self.incidents))
+
+    def _of_same_problem(self, incident: Incident) -> list[Incident]:
+        identity = identity_of(incident.problem)
+        return [other for other in self.incidents if identity_of(other.problem) == identity]
+
+    def _start_hold_s(self, incident: Incident, now: float) -> float:
+        present_s = 0.0
+        for other in self._of_same_problem(incident):
+            if other.due is Stage.NONE:
+                present_s += max(0, (other.ended or now) - max(other.started, now - BRIEF_WINDOW_S))
+        return 0 if present_s >= BRIEF_SUM_S else HOLD_S
+
+    def _end_hold_s(self, incident: Incident) -> float:
+        ends = [other.ended or 0 for other in self._of_same_problem(incident) if other.due is Stage.END]
+        recent = sum(incident.started - ended < DAY_S for ended in ends)
+        return END_HOLDS_S[min(recent, len(END_HOLDS_S) - 1)]
+
+    def _forget(self, now: float) -> None:
+        closed = list(filter(_is_closed, self.incidents))
+        dropped = {old for old in closed if _is_brief(old, now) or now - (old.ended or now) > MAX_AGE_S}
+        # The oldest go first, but those that the receiver still lacks go last.
+        for incident in sorted(closed, key=lambda old: old.sent < old.due):
+            if len(self.incidents) - len(dropped) > MAX_INCIDENTS:
+                dropped.add(incident)
+        self.incidents = [incident for incident in self.incidents if incident not in dropped]
+
+
+def _is_closed(incident: Incident) -> bool:
+    """Whether the same problem would be a new incident."""
+    return incident.ended is not None and incident.due is not Stage.START
+
+
+def _is_brief(incident: Incident, now: float) -> bool:
+    return incident.due is Stage.NONE and (incident.ended or now) - incident.started < RECORD_S
+
+
+def _is_hidden(incident: Incident, silent: Set[str]) -> bool:
+    """Rule 4. It needs a due start, or the last seconds of a host that shuts down would be reported."""
+    problem = incident.problem
+    reporters = (problem.name, problem.peer) if problem.kind in ("host", "path") else (problem.seen_by,)
+    return incident.due is Stage.START and not silent.isdisjoint(reporters)
+
+
+def _continued(incident: Incident, problem: Problem, now: float) -> Incident:
+    if incident.ended is not None:
+        return replace(incident, ended=None)
+    if now - incident.started > HOLD_S:
+        return incident  # A count in its text must not cause a write for each change.
+    # The clock may have been set back.
+    return replace(incident, problem=problem, started=min(now, incident.started))
+
+
+def _bounded(problem: Problem) -> Problem:
+    """Return a problem with short, printable texts. A host may have reported anything."""
+    return Problem(
+        kind=one_line(problem.kind, _NAME_BYTES),
+        name=one_line(problem.name, _NAME_BYTES),
+        project=problem.project and one_line(problem.project, _NAME_BYTES),
+        peer=one_line(problem.peer, _NAME_BYTES),
+        code=one_line(problem.code, _NAME_BYTES),
+        subject=one_line(problem.subject, _NAME_BYTES),
+        seen_by=one_line(problem.seen_by, _NAME_BYTES),
+        text=one_line(problem.text, _TEXT_BYTES),
+        remedy=one_line(problem.remedy, _TEXT_BYTES),
+        is_warning=problem.is_warning,
+    )
+
+
+def one_line(text: str, most_bytes: int) -> str:
+    """Return the beginning of a text, with spaces for its control characters."""
+    if not text.isprintable():
+        text = "".join(character if character.isprintable() else " " for character in text[:most_bytes])
+    return text.encode()[:most_bytes].decode(errors="ignore")

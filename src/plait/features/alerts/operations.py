@@ -1,0 +1,188 @@
+"""`plait problem`: the present problems, the accepted ones, and the past ones."""
+
+import time
+from collections.abc import Callable
+from typing import Literal, TypedDict
+
+import click
+from msgspec.structs import replace
+
+from plait.api.resource import ApiExtension, Resource
+from plait.diagnose.problems import line_of
+from plait.diagnose.status import overview, settled_overview
+from plait.features.alerts import commands
+from plait.features.alerts.journal import MAX_AGE_S
+from plait.features.alerts.messages import IncidentRow, incident_row
+from plait.features.alerts.model import JournalRecord
+from plait.features.alerts.records import JOURNAL, outages_key
+from plait.intent.cluster.silent_hosts import utc_text
+from plait.intent.commit.transactions import Failed, Plan, carry_out
+from plait.intent.errors import IntentError, NotFound
+from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of, object_of
+from plait.model.codec import encode
+from plait.model.entities import Problem
+from plait.operations.operation import Context, Operations, UsageError
+from plait.operations.parameters import SECONDS
+from plait.operations.results import Columns, Result, tabulated
+from plait.store import keys
+from plait.store.api import Delete, Put, Store
+from plait.store.reads import read_all, read_object, readable
+
+MAX_ACCEPTED, MAX_TEXT = 200, 300
+_LONGEST_S = 3650 * 86400
+_SEE_LIST = "'plait problem list' shows the codes and objects"
+
+
+class ListedProblem(TypedDict):
+    """A present problem, or an acceptance whose problem is `absent`. A null `until` is for good."""
+
+    code: str
+    object: str
+    state: Literal["error", "warning", "accepted", "absent"]
+    until: str | None
+    reason: str | None
+    text: str | None
+
+
+problem = Operations("problem", "List the problems of 'plait status', accept one, or list past ones.")
+notify = commands.notify
+
+
+@problem.operation("list", "plait problem list")
+async def list_(context: Context) -> Result[list[ListedProblem]]:
+    """List the present problems with their codes and objects, and all acceptances."""
+    seen = await settled_overview(context.store)
+    present = seen.present
+    rows = [_problem_row(found, acceptance_of(found, seen.acceptances)) for found in present]
+    rows += [_acceptance_row(entry) for entry in seen.acceptances if not any(map(entry.covers, present))]
+    columns = Columns(("code", "object", "state"), if_any=("until", "reason"), wide=("text",))
+    return tabulated(rows, columns, of="code object")
+
+
+@problem.operation(
+    "accept",
+    "plait problem accept firewall-drops-port 'h1:published port 8080/tcp' --reason 'only by VPN'",
+    "plait problem accept host-dead h2 --for 2h --force",
+)
+@click.argument("code")
+@click.argument("object")
+@click.option("--for", "for_s", type=SECONDS, help="How long, like 2h or 30d [default: for good].")
+@click.option("--reason", default="", metavar="TEXT", help="A note for the list.")
+@click.option("--force", is_flag=True, help="Accept it although it is not present, as before maintenance.")
+async def accept(
+    context: Context, code: str, object: str, *, for_s: float | None, reason: str, force: bool
+) -> Result[ListedProblem]:
+    """Accept a problem: it stays listed, but the status is well, and no notification is sent.
+
+    An OBJECT without its part after the colon, like h1, stands for all its parts, including future ones.
+    """
+    if for_s is not None and not 0 < for_s <= _LONGEST_S:
+        raise UsageError(f"an acceptance can't last {for_s:g} s", "choose 1s to 3650d, or leave --for out")
+    for text in (code, object, reason or "none"):
+        if not (0 < len(text) <= MAX_TEXT and text.isprintable()):
+            raise UsageError(
+                f"{text[:40]!r} can't be stored", f"write one line of 1 to {MAX_TEXT} characters"
+            )
+    new = Acceptance(code=code, object=object, until=for_s and time.time() + for_s, reason=reason)
+    covered = list(filter(new.covers, (await overview(context.store)).present))
+    if not covered and not force:
+        raise NotFound(
+            f"{object!r} has no problem {code!r}", f"{_SEE_LIST}, and --force accepts a future one"
+        )
+
+    def add(acceptances: dict[tuple[str, str], Acceptance]) -> Acceptance:
+        acceptances[code, object] = new
+        if len(acceptances) > MAX_ACCEPTED:
+            raise IntentError(f"{MAX_ACCEPTED} problems are accepted", "run 'plait problem unaccept' first")
+        return new
+
+    await _change(context.store, add)
+    row = _problem_row(covered[0], new) if covered else _acceptance_row(new)
+    until = f"until {row['until']}" if for_s else "for good"
+    return Result(row, [f"{code} of {object} is accepted {until}"], "code object")
+
+
+@problem.operation("unaccept", "plait problem unaccept host-dead h2")
+@click.argument("code")
+@click.argument("object")
+async def unaccept(context: Context, code: str, object: str) -> Result[ListedProblem]:
+    """Remove an acceptance, so that its problem counts again."""
+
+    def remove(acceptances: dict[tuple[str, str], Acceptance]) -> Acceptance:
+        if (code, object) not in acceptances:
+            raise NotFound(f"problem {code!r} of {object!r} is not accepted", _SEE_LIST)
+        return acceptances.pop((code, object))
+
+    removed = await _change(context.store, remove)
+    return Result(_acceptance_row(removed), [f"{code} of {object} counts again"], "code object")
+
+
+@problem.operation("history", "plait problem history --since 12h")
+@click.option("--since", "since_s", type=SECONDS, help="Only those that were present in this time, like 12h.")
+async def history(context: Context, since_s: float | None) -> Result[list[IncidentRow]]:
+    """List the problems that have lasted 10 seconds or more, with their start and end.
+
+    The cluster keeps the last 200 for 90 days, and as many outages of the store.
+    """
+    hosts = [key.removeprefix(keys.INVENTORY) for key in (await context.store.snapshot(keys.INVENTORY)).items]
+    items = await read_all(context.store, [JOURNAL, *map(outages_key, hosts)])
+    if JOURNAL not in items:
+        context.warn("no agent has kept a history yet: that needs a 'plait cluster', or 'plait notify set'")
+    earliest = time.time() - (MAX_AGE_S if since_s is None else since_s)
+    incidents = [incident for record in readable(JournalRecord, items) for incident in record.incidents]
+    incidents.sort(key=lambda incident: incident.started)
+    rows = [incident_row(past) for past in incidents if past.ended is None or past.ended >= earliest]
+    return tabulated(rows, Columns(("started", "ended", "code", "object"), wide=("text",)), of="code object")
+
+
+async def _change(
+    store: Store, edit: Callable[[dict[tuple[str, str], Acceptance]], Acceptance]
+) -> Acceptance:
+    """Let `edit` change the acceptances in force, which it gets by code and object. Return its result."""
+    key = keys.ACCEPTED_PROBLEMS
+
+    async def plan(failed: Failed) -> Plan[Acceptance]:
+        stored, unchanged = await read_object(store, AcceptedProblems, key)
+        before = stored or AcceptedProblems()
+        acceptances = {(entry.code, entry.object): entry for entry in before.in_force(time.time())}
+        result = edit(acceptances)
+        after = replace(before, acceptances=tuple(acceptances.values()))
+        return Plan(result, [unchanged], [Put(key, encode(after)) if acceptances else Delete(key)])
+
+    return await carry_out(store, plan, "the list of accepted problems")
+
+
+def _problem_row(present: Problem, acceptance: Acceptance | None) -> ListedProblem:
+    """An accepted problem has the code and the object of its acceptance, which `unaccept` takes."""
+    if acceptance is not None:
+        return {**_acceptance_row(acceptance), "state": "accepted", "text": line_of(present)}
+    return {
+        "code": present.code,
+        "object": object_of(present),
+        "state": "warning" if present.is_warning else "error",
+        "until": None,
+        "reason": None,
+        "text": line_of(present),
+    }
+
+
+def _acceptance_row(acceptance: Acceptance) -> ListedProblem:
+    return {
+        "code": acceptance.code,
+        "object": acceptance.object,
+        "state": "absent",
+        "until": utc_text(acceptance.until),
+        "reason": acceptance.reason or None,
+        "text": None,
+    }
+
+
+API = ApiExtension(
+    [
+        Resource("GET", "/status/problems", problem["list"]),
+        Resource("GET", "/status/history", problem["history"]),
+        Resource("POST", "/status/accepted", problem["accept"]),
+        Resource("DELETE", "/status/accepted", problem["unaccept"]),
+    ],
+    "flows",
+)

@@ -1,0 +1,89 @@
+"""The messages and the records that follow from a series of verdicts."""
+
+from collections.abc import Callable
+
+import pytest
+
+from plait.features.alerts.journal import DAY_S, MAX_AGE_S, MAX_INCIDENTS, MAX_OPEN, Journal
+from plait.features.alerts.model import JournalRecord, Stage
+from plait.model import fault_kinds
+from plait.model.codec import encode
+from plait.model.entities import Problem
+from plait.store.api import MAX_COMMIT_BYTES
+
+T0 = 1e9
+DB = fault_kinds.SERVICE_UNHEALTHY(service="db", host="h1", container="c").of(
+    "application", "db", seen_by="h1"
+)
+DEAD = fault_kinds.HOST_DEAD(details="", alternative="").of("host", "h1")
+UNREACHABLE = fault_kinds.HOST_UNREACHABLE(hosts="h2", details="").of("host", "h1")
+
+
+def messages(verdict: Callable[[int], list[Problem]], until_s: float, step_s: int = 5) -> dict[int, str]:
+    """Return the messages by their times, like "+h1 +db" for two starts."""
+    journal, sent = Journal(), {}
+    for time_s in range(0, int(until_s), step_s):
+        problems = verdict(time_s)
+        journal.observe(problems, T0 + time_s, silent={"h1"} if DEAD in problems else set())
+        journal.announce(T0 + time_s, lambda problem: False)
+        if unsent := journal.unsent():
+            sent[time_s] = " ".join(" +-"[incident.due] + incident.problem.name for incident in unsent)
+            journal.mark_sent(unsent)
+    return sent
+
+
+def during(*spans: tuple[Problem, int, int]) -> Callable[[int], list[Problem]]:
+    return lambda time_s: [problem for problem, start, end in spans if start <= time_s < end]
+
+
+def test_a_start_and_an_end_are_each_sent_once_after_a_minute() -> None:
+    assert messages(during((DB, 0, 300)), 900) == {60: "+db", 360: "-db"}
+
+
+def test_ten_slow_deployments_in_a_row_send_nothing() -> None:
+    assert messages(during(*((DB, start, start + 40) for start in range(0, 600, 60))), 900) == {}
+
+
+def test_a_failure_is_one_message_with_its_consequences_although_its_code_changes() -> None:
+    verdict = during((UNREACHABLE, 0, 100), (DEAD, 100, 300), (DB, 20, 325))
+    assert messages(verdict, 900) == {60: "+h1 +db", 360: "-h1 -db"}
+
+
+def test_a_problem_does_not_end_while_its_host_is_silent() -> None:
+    verdict = during((DB, 0, 200), (DEAD, 200, 500), (DB, 520, 900))
+    assert messages(verdict, 900) == {60: "+db", 260: "+h1", 560: "-h1"}
+
+
+def test_a_problem_that_is_mostly_present_is_sent_although_it_never_lasts() -> None:
+    assert list(messages(lambda time_s: [DB] * (time_s % 60 < 50), 3600).values()) == ["+db"]
+
+
+@pytest.mark.parametrize("period_s", [240, 900, 3840, 22_000])
+def test_a_flapping_problem_sends_at_most_14_messages_a_day_and_its_end(period_s: int) -> None:
+    sent = messages(lambda time_s: [DB] * (time_s % period_s < 120 and time_s < DAY_S), 1.3 * DAY_S, 60)
+    assert 2 <= len(sent) <= 14
+    assert list(sent.values()) == ["+db", "-db"] * (len(sent) // 2)
+
+
+def test_an_end_that_becomes_due_during_a_request_is_not_lost() -> None:
+    journal = Journal()
+    journal.observe([DB], T0)
+    journal.announce(T0 + 60, lambda problem: False)
+    on_its_way = journal.unsent()
+    journal.observe([], T0 + 61)
+    journal.announce(T0 + 121, lambda problem: True)
+    journal.mark_sent(on_its_way)
+    assert [incident.due for incident in journal.unsent()] == [Stage.END]
+
+
+def test_the_journal_is_bounded_in_number_size_and_age() -> None:
+    journal, long = Journal(), '"' * 5000
+    fields = dict.fromkeys(("kind", "text", "remedy", "project", "peer", "code", "subject", "seen_by"), long)
+    for turn in range(4):
+        problems = [Problem(name=f"{turn}-{number}{long}", **fields) for number in range(MAX_OPEN + 5)]
+        journal.observe(problems, T0 + 20 * turn)
+    assert len(journal.incidents) == MAX_INCIDENTS
+    assert len(encode(JournalRecord(incidents=tuple(journal.incidents)))) < MAX_COMMIT_BYTES
+    journal.observe([], T0 + 100)
+    journal.observe([], T0 + 101 + MAX_AGE_S)
+    assert journal.incidents == []

@@ -1,0 +1,213 @@
+"""Two watchers on one store, in virtual time."""
+
+import asyncio
+from collections.abc import Callable
+
+import pytest
+from tests.histories.test_stores import rush
+from tests.support.receiver import news
+from tests.support.stores import FaultyStore
+
+from plait.agent.faults import Faults
+from plait.agent.replica.records import ReplicaRecords
+from plait.features.alerts.model import JournalRecord, Receivers
+from plait.features.alerts.records import JOURNAL, outages_key
+from plait.features.alerts.watcher import Watcher, WatchingHost
+from plait.features.alerts.webhook import Request, Undelivered
+from plait.model import fault_kinds
+from plait.model.accepted_problems import Acceptance, AcceptedProblems
+from plait.model.codec import decode, encode
+from plait.model.entities import Health, Host, LiveHost
+from plait.store import keys
+from plait.store.api import Delete, Put, StoreDenied, StoreError
+from plait.store.memory import MemoryStore
+
+pytestmark = pytest.mark.ci
+
+T0 = 4e9
+URLS = Receivers(url="messages", heartbeat_url="heartbeats")
+START, END = {"+docker-silent h2"}, {"-docker-silent h2"}
+
+
+@pytest.fixture(autouse=True)
+def _no_rest_for_real_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("plait.features.alerts.watcher.REST_PER_CPU_S", 0)
+
+
+def now() -> float:
+    return T0 + asyncio.get_running_loop().time()
+
+
+class Cluster:
+    def __init__(self, receivers: Receivers) -> None:
+        self.receivers, self.data = receivers, MemoryStore()
+        self.store = FaultyStore(self.data)
+        self.disks = {name: ReplicaRecords(name, None) for name in ("h1", "h2")}
+        self.faults = {name: Faults(name) for name in self.disks}
+        self.running: dict[str, asyncio.Task[None]] = {}
+        self.messages: list[set[str]] = []
+        self.attempts = self.heartbeats = 0
+        self.failure: Undelivered | None = None
+
+    async def start(self, name: str) -> None:
+        await self.put(keys.inventory(name), Host(name=name))
+        await self.put(keys.host(name), LiveHost(name=name, vtep=f"192.0.2.{name[1]}"))
+        await self.put(keys.health(name), Health(host=name))
+        host = WatchingHost(
+            name=name,
+            store=self.store,
+            disk=self.disks[name],
+            faults=self.faults[name],
+            changed=asyncio.Event(),
+            is_cluster=True,
+            may_judge=lambda host: True,
+            reports_outages=lambda: name == min(self.running),
+            silent_hosts=lambda: self.disks.keys() - self.running.keys(),
+            now=now,
+            send=self._receive,
+        )
+        self.running[name] = asyncio.create_task(Watcher(host, self.receivers).run())
+        await asyncio.sleep(1)
+
+    async def stop(self, name: str) -> None:
+        assert self.running.pop(name).cancel()
+        await self.data.commit([], [Delete(keys.host(name)), Delete(keys.health(name))])
+
+    async def put(self, key: str, record) -> None:
+        await self.data.commit([], [Put(key, encode(record))])
+
+    async def fail(self) -> None:
+        problem = fault_kinds.DOCKER_SILENT(error="refused").of("host", "h2")
+        await self.put(keys.health("h2"), Health(host="h2", problems=(problem,)))
+
+    async def repair(self) -> None:
+        await self.put(keys.health("h2"), Health(host="h2"))
+
+    async def within(self, time_s: float = 90) -> list[set[str]]:
+        await asyncio.sleep(time_s)
+        messages, self.messages = self.messages, []
+        return messages
+
+    async def history(self, key: str = JOURNAL) -> list[tuple[str, bool]]:
+        record = decode(JournalRecord, (await self.data.get([key])).items[key].value)
+        return [(incident.problem.code, incident.ended is not None) for incident in record.incidents]
+
+    async def _receive(self, url: str, request: Request) -> None:
+        if url == URLS.heartbeat_url:
+            self.heartbeats += 1
+            return
+        self.attempts += 1
+        if failure := self.failure:
+            await asyncio.sleep(15)
+            raise failure
+        self.messages.append(news(request.body))
+
+
+def scenario(receivers: Receivers = URLS) -> Callable:
+    def as_test(steps: Callable) -> Callable[[], None]:
+        async def run() -> None:
+            cluster = Cluster(receivers)
+            for name in cluster.disks:
+                await cluster.start(name)
+            await steps(cluster)
+            assert not any(task.done() for task in cluster.running.values())
+
+        return lambda: rush(run())
+
+    return as_test
+
+
+@scenario()
+async def test_a_survivor_reports_the_judge_and_repeats_none_of_its_messages(cluster: Cluster) -> None:
+    await cluster.fail()
+    assert await cluster.within() == [START]
+    await cluster.stop("h1")
+    assert await cluster.within() == [{"+host-dead h1"}]
+    await cluster.start("h1")
+    await cluster.repair()
+    assert await cluster.within() == [{"-host-dead h1", *END}]
+
+
+@scenario()
+async def test_a_restart_of_each_agent_sends_nothing(cluster: Cluster) -> None:
+    for name in cluster.disks:
+        await cluster.stop(name)
+        assert await cluster.within(30) == []
+        await cluster.start(name)
+    assert await cluster.within() == []
+
+
+@scenario()
+async def test_an_outage_has_one_start_and_one_end_although_its_reporter_restarts(cluster: Cluster) -> None:
+    cluster.store.lose()
+    assert await cluster.within() == [{"+store-unreachable store"}]
+    await cluster.stop("h1")
+    await cluster.start("h1")
+    assert await cluster.within() == []
+    assert cluster.heartbeats >= 3
+    cluster.store.find()
+    assert await cluster.within() == [{"-store-unreachable store"}]
+    assert await cluster.history(outages_key("h1")) == [("store-unreachable", True)]
+
+
+@scenario()
+async def test_a_removed_host_sends_no_heartbeat(cluster: Cluster) -> None:
+    async def deny(keys):
+        raise StoreDenied("permission denied")
+
+    cluster.store.get, cluster.heartbeats = deny, 0
+    assert await cluster.within(200) == [{"+store-unreachable store"}]
+    assert cluster.heartbeats == 0
+
+
+@scenario()
+async def test_a_full_store_stops_no_message_and_repeats_none(cluster: Cluster) -> None:
+    async def refuse(compares, writes):
+        raise StoreError("database space exceeded")
+
+    cluster.store.commit = refuse
+    await cluster.stop("h1")
+    assert await cluster.within(200) == [{"+host-dead h1"}]
+
+
+@scenario()
+async def test_a_failing_receiver_is_a_fault_delays_nothing_and_gets_the_message_later(
+    cluster: Cluster,
+) -> None:
+    cluster.failure = Undelivered("HTTP status 429", retry_after_s=200)
+    await cluster.fail()
+    assert await cluster.within() == []
+    await cluster.repair()
+    assert await cluster.within(150) == []
+    assert [problem.code for problem in cluster.faults["h1"].reported] == ["notification-failed"]
+    assert (cluster.attempts, cluster.heartbeats) == (1, 5)
+    assert await cluster.history() == [("docker-silent", True)]
+    cluster.failure = None
+    assert await cluster.within() == [END]
+    assert not cluster.faults["h1"].reported
+
+
+@scenario()
+async def test_an_accepted_problem_is_sent_only_when_its_acceptance_expires(cluster: Cluster) -> None:
+    acceptance = Acceptance(code="docker-silent", object="h2", until=now() + 200)
+    await cluster.put(keys.ACCEPTED_PROBLEMS, AcceptedProblems(acceptances=(acceptance,)))
+    await cluster.fail()
+    assert await cluster.within(195) == []
+    assert await cluster.within(40) == [START]
+
+
+@scenario()
+async def test_a_verdict_that_can_not_be_read_is_a_problem(cluster: Cluster) -> None:
+    await cluster.data.commit([], [Put(keys.inventory("h2"), b"{")])
+    assert await cluster.within() == [{"+status-unreadable cluster"}]
+
+
+@scenario(Receivers())
+async def test_without_a_url_the_history_is_kept_and_no_timer_runs_at_rest(cluster: Cluster) -> None:
+    await cluster.fail()
+    await cluster.within(150)
+    assert all(timer.cancelled() for timer in asyncio.get_running_loop()._scheduled)
+    await cluster.repair()
+    await cluster.within(10)
+    assert await cluster.history() == [("docker-silent", True)]
+    assert (cluster.attempts, cluster.heartbeats) == (0, 0)
