@@ -13,6 +13,8 @@ BIN := .venv/bin
 PYTEST := $(BIN)/python -m pytest -rfEsR
 # Tests start Python hundreds of times, and cached bytecode makes each start four times as fast.
 export PYTHONDONTWRITEBYTECODE :=
+# Open vSwitch is in sbin, which plain `su` leaves out.
+export PATH := $(PATH):/usr/sbin:/sbin
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
 CODE := src tests bench kubernetes openstack stores packaging examples
