@@ -12,6 +12,7 @@ from tests.lab.outside.ways import Inside, external, wait_leads_out
 from tests.lab.policy.probes import tcp
 from tests.support.flowwatch import FlowWatch
 
+from plait import __version__
 from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab.answering import TCP_PORT, Answering, connect
@@ -22,6 +23,8 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import Service, ServicePort
+from plait.net import build
+from plait.operations.cluster.hosts import host_row
 
 SERVER_PORT, CLOSED_PORT = 81, 82
 
@@ -71,6 +74,12 @@ def test_hosts_join_filter_serve_and_lead_out_and_an_agent_that_is_killed_is_not
     stream = TcpStream(server.namespace, client.namespace, client.v6).start()
     outlived(small, host, signal.SIGKILL, pings, [stream])
     assert watch.stop() == []
+
+
+def test_the_list_of_hosts_has_the_commit_of_each_agent(small: Lab) -> None:
+    for name in small.hosts:
+        row = host_row(small.frontend.run(lambda intent, name=name: intent.hosts.get(name)))
+        assert (row["version"], row["commit"]) == (__version__, build.commit() or None)
 
 
 def is_answered(client: Endpoint, address: str, by: Endpoint) -> bool:

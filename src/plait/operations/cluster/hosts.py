@@ -80,9 +80,10 @@ def host_row(state: HostState) -> HostRow:
 LIST = ListOf(
     HostRow,
     Columns(
-        ("name", "state", "underlay", "outside", "version", "commit", "labels"),
+        ("name", "state", "underlay", "outside", "version", "labels"),
+        if_any=("commit",),
         wide=("datapath", "transports", "underlay_mtu", "encryption", "uplinks", "controller"),
-        spare=("commit", "version", "outside"),
+        spare=("version", "outside"),
     ),
     filters={"state": ("state",), "address": ("underlay", "outside"), "label": ("labels",)},
     states=("alive", "dead"),

@@ -1,6 +1,7 @@
 """Devices in files, commands and the API's rights, without a host that serves them."""
 
 import random
+import shutil
 import subprocess
 from base64 import b64encode
 from contextlib import suppress
@@ -205,6 +206,7 @@ def test_parsers_raise_only_invalid_and_endpoints_stay_one_word():
             assert len(with_port(text, 1).split()) == 1
 
 
+@pytest.mark.skipif(not shutil.which("zbarimg"), reason="zbarimg is not installed")
 def test_a_scanner_reads_the_file_from_the_qr_code(tmp_path):
     config = f"[Interface]\nPrivateKey = {ONE}\n\n[Peer]\nPublicKey = {TWO}\n"
     lines = [
