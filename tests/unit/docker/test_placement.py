@@ -142,3 +142,16 @@ async def test_a_service_that_is_back_on_a_bridge_without_its_override_file_is_r
     await note_move(server, "db")
     await server.run("db", network, labels=of_service("db"))
     assert (f"without {OVERRIDE_FILE}" in server.status()) == is_reported
+
+
+@on_server
+async def test_an_earlier_move_places_no_service_here_that_its_override_file_has_not_started(server):
+    await server.add_network("back", "10.1.0.0/27")
+    await place(server, "h2")
+    overridden = of_service("db", files=OVERRIDE_FILE)
+    server.docker.create("by-hand", of_service("db"), ("back",))
+    server.docker.create("disabled", overridden, ("none",))
+    server.docker.create("of-blog", overridden | {"com.docker.compose.project": "blog"}, ("back",))
+    await note_move(server, "db", "web", placed_in="")
+    await server.run("web", "back", labels=of_service("web", files=OVERRIDE_FILE))
+    assert (await server.intent.applications.get("shop")).service_named("db").hosts == ("h2",)

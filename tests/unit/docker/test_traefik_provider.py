@@ -170,4 +170,26 @@ async def test_served_labels_outlast_their_report_but_not_their_containers_alias
     await report(server, "h2")
     assert BLOG_URL in await fetch(server, port)
     announce_blog(server, front)
-    assert "secret" not in await fetch(server, port)
+    answer = await fetch(server, port)
+    assert answer.startswith("HTTP/1.1 200")
+    assert "secret" not in answer
+
+
+@on_server
+async def test_labels_leave_the_store_with_their_last_container(server):
+    await report(server, "h2", networks=((await provide(server)).id,))
+    web = await server.run("web", "front", labels=LABELS)
+    assert await shared(server)
+    await server.docker.stop(web, remove=True)
+    await server.settle()
+    assert await shared(server) == []
+
+
+@on_server
+async def test_a_traefik_asks_only_for_the_labels_of_its_own_networks(server):
+    front = await provide(server)
+    await server.add_network("back", "10.2.0.0/27")
+    await start_traefik(server)
+    assert await read_below(server.intent.store, TraefikReport, keys.traefik("h1")) == [
+        TraefikReport(networks=(front.id,))
+    ]
