@@ -6,7 +6,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
 .PHONY: setup-labs can-run-labs ruff types ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
-.PHONY: api manifests gossip worlds removals uplink chains upgrade parting outage
+.PHONY: api mutants manifests gossip worlds removals uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
 BIN := .venv/bin
@@ -219,6 +219,14 @@ openstack:
 api:
 	@scripts/setup dev
 	env $(IN_MEMORY) $(BIN)/python -m tests.api.fuzz $(or $(FUZZ),-n 25)
+
+# Switch each safety condition off in turn, and show the cases in which all tests still pass (MUTANTS="*.recovery.*": some).
+MUTMUT_VERSION := 3.10.0
+MUTMUT := .venv/mutmut-$(MUTMUT_VERSION)
+mutants:
+	@scripts/setup dev
+	@[ -d $(MUTMUT) ] || $(BIN)/python -m pip install -q --target $(MUTMUT) mutmut==$(MUTMUT_VERSION)
+	env $(IN_MEMORY) PYTHONPATH=$(CURDIR)/$(MUTMUT) $(BIN)/python -m tests.mutation $(MUTANTS:%='%')
 
 # Apply, export and damage a hundred random manifests.
 manifests:
