@@ -313,7 +313,8 @@ def _flows_with_unknown_fields(data: bytes) -> bytes:
 def _write_override(folder: Path) -> bytes:
     write_files({"compose.yaml": "services: {}"}, folder)
     found = find_folder([folder / "compose.yaml"], [], None, {})
-    texts = found.moved("shop", ["networks: {}"], ["api", "web"])
+    state = found.state() if hasattr(found, "state") else found  # A release has one class for both.
+    texts = state.moved("shop", ["networks: {}"], ["api", "web"])
     return json.dumps({found.override.name: texts.override, ".env": texts.env}).encode()
 
 

@@ -36,7 +36,7 @@ except ImportError:  # A release whose `cluster` has no subfolders.
 try:
     from plait.docker.adoption.records import Adoption
     from plait.docker.compose.folder import find_folder
-    from plait.docker.containers.placement import MovedProject
+    from plait.model.docker import MovedProject
 except ImportError:  # A release without the package `docker`.
     from plait.compose.folder import find_folder
     from plait.frontends.docker.moved import MovedProject

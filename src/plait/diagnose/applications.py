@@ -26,7 +26,7 @@ async def application_problems(
 ) -> list[Problem]:
     """Return the services that fail, are stopped, have no host, or are open in a closed application."""
     applications = list(readable(Application, items))
-    dead = {state.host.name for state in hosts if not state.alive and not state.host.is_unattended}
+    dead = {state.host.name for state in hosts if state.is_down}
     healths = {state.host.name: state.health for state in hosts if state.alive and state.health}
     problems: list[Problem] = []
     for project in {application.project for application in applications}:

@@ -18,6 +18,9 @@ GATEWAY_BRIDGE = "docker_gwbridge"
 """The network that Docker adds to a container whose other networks have no gateway."""
 DRIVER, BRIDGE = "plait", "bridge"
 COMPOSE_PROJECT = "com.docker.compose.project"
+COMPOSE_HASH = "com.docker.compose.config-hash"
+MOVED_NOTES = "moved project"
+"""The replica's notes of the type `MovedProject`."""
 INTERFACE_NAME = "com.docker.network.endpoint.ifname"
 _LONGEST_STEM = 54
 
@@ -97,6 +100,19 @@ class NetworkDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
     @property
     def compose_project(self) -> str:
         return self.labels.get(COMPOSE_PROJECT, "")
+
+
+class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A Compose project that `plait docker move` has moved on this host.
+
+    `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
+    `services`: those that need that version's override file, without which they return to a bridge.
+    """
+
+    project: str
+    folder: str
+    services: tuple[str, ...]
+    placed_in: str = ""
 
 
 class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):

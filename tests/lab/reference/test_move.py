@@ -305,8 +305,80 @@ def test_nothing_stops_when_the_move_is_refused(notes):
     }.items():
         notes.write({"compose.override.yaml": f"services: {{app: {{labels: {{{label}}}}}}}"})
         refused(says)
-    notes.write({"compose.override.yaml": "networks: {default: {internal: true}}"})
-    assert "change of 'internal' does not apply" in notes.move("--dry-run")
+
+
+def test_a_move_with_another_host_s_docker_is_refused(notes, folders):
+    h2 = folders[1]
+    notes.move("db")
+    h2.move("app")
+    before, remote = (notes.running(), h2.running()), f"unix://{h2.engine.socket}"
+    for command in (("move",), ("move", "--undo"), ("adopt", "--undo", "--all")):
+        assert "does not lead to" in notes.run(
+            plait_command(), "docker", *command, code=1, DOCKER_HOST=remote
+        )
+    notes.run("docker", "context", "create", "h2", f"--docker=host={remote}")
+    notes.run("docker", "context", "use", "h2")
+    assert "current context" in notes.run("env", "-u", "DOCKER_HOST", "plait", "docker", "move", code=1)
+    (link := notes.path.parent / "s").symlink_to(notes.engine.socket)
+    notes.move(DOCKER_HOST=f"unix://{link}")
+    assert (notes.running(), h2.running()) == before
+
+
+def test_a_move_applies_the_changed_network_of_the_files(servers, folders):
+    h1, h2 = folders
+    servers.plait("group", "create", "closed")
+
+    def define(network):
+        for folder in folders:
+            services = f"{{web: {{{SERVER}}}, db: {{{SERVER}}}}}"
+            folder.write({"compose.yaml": f"{{services: {services}, networks: {{default: {{{network}}}}}}}"})
+
+    def on_web(command):
+        return h1.engine.docker("exec", "notes-web-1", "sh", "-c", command)
+
+    def reaches_db():
+        return "it works" in on_web("timeout 3 wget -qO- http://db/; true")
+
+    define("")
+    h1.compose("up", "-d")
+    h1.compose("stop")
+    assert h1.move("--dry-run").partition("SERVICE")[0] == h1.move().partition("SERVICE")[0]
+    before = h1.running()
+    assert (set(before), reaches_db()) == ({"db", "web"}, True)
+    for network, is_applied in {
+        "driver_opts: {plait.groups: closed}": lambda: not reaches_db(),
+        "labels: {team: a}": reaches_db,
+        "ipam: {config: [{subnet: 10.66.0.0/24}]}": lambda: "10.66.0." in on_web("ip address"),
+        "internal: true": lambda: "default" not in on_web("ip route") and reaches_db(),
+    }.items():
+        define(network)
+        assert "change network notes_default" in h1.move()
+        assert (is_applied(), h1.running()) == (True, before)
+        assert h1.move().startswith("SERVICE")
+    h1.compose("down")
+    define("")
+    h1.move("web")
+    h2.move("db")
+    assert "default" in on_web("ip route")
+    define("internal: true")
+    assert "(internal), but it is shared with h2" in h1.move(code=1)
+    define("name: renamed, internal: true")
+    for folder in folders:
+        folder.move()
+    assert ("default" in on_web("ip route"), reaches_db()) == (False, True)
+    define("name: renamed, internal: true, driver_opts: {plait.groups: closed}")
+    h2.move()
+    assert not reaches_db()
+
+
+def test_an_override_that_was_written_through_the_link_is_kept_and_deployed(folders):
+    h1, own = folders[0], {"docker-compose.override.yaml": "services: {web: {hostname: mine}}"}
+    h1.write({"compose.yaml": f"services: {{web: {{{SERVER}}}, db: {{{SERVER}}}}}"})
+    h1.move("web")
+    h1.write(own)
+    h1.move()
+    assert h1.engine.docker("exec", "notes-web-1", "hostname") == "mine"
+    assert (h1.compose("config", "--services"), own.items() <= h1.files().items()) == ("web\n", True)
 
 
 def test_a_failed_deployment_names_what_is_down_and_keeps_the_log(notes):

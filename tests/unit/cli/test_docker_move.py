@@ -1,6 +1,5 @@
 """The files of `plait docker move`, with Compose as their judge. tests/lab/reference moves containers."""
 
-import asyncio
 import os
 import subprocess
 from pathlib import Path
@@ -15,10 +14,8 @@ from plait.docker.compose.client import Compose, Config, Network, Service, find_
 from plait.docker.compose.folder import ProjectFolder, Texts, find_folder
 from plait.docker.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
 from plait.docker.compose.override import host_lines
-from plait.intent import Intent
 from plait.lab.engine import COMPOSE
 from plait.model.checks import Invalid
-from plait.store.memory import MemoryStore
 
 TWO = "services: {a: {image: lab}, b: {image: lab}}\n"
 PROGRAM = os.environ.get("PLAIT_COMPOSE", str(COMPOSE))
@@ -40,7 +37,7 @@ def move(folder: ProjectFolder, here: list[str]) -> Compose:
     """Write the files, and return the plain command that the user types afterwards."""
     compose = Compose((PROGRAM,), folder.path)
     project = compose.with_options(*folder.options()).config()
-    folder.write(folder.moved(project.name, host_lines(project, here), here))
+    folder.write(folder.state().moved(project.name, host_lines(project, here), here))
     return compose
 
 
@@ -93,7 +90,7 @@ def test_any_env_file_is_restored_exactly() -> None:
     @given(st.lists(st.sampled_from("A=# \r\n\ufeffé\udcfc")).map("".join))
     def check(text: str) -> None:
         Path(".env").write_bytes(text.encode(errors="surrogateescape"))
-        assert folder.moved("shop", [], []).without_plait() == Texts("", text)
+        assert folder.state().moved("shop", [], []).without_plait() == Texts("", text)
 
     check()
 
@@ -102,7 +99,7 @@ def test_an_env_file_keeps_its_mode_and_later_lines() -> None:
     write({"compose.yaml": TWO, ".env": "A=1"})
     (file := Path(".env")).chmod(0o600)
     folder = find_folder([], [], "shop", {})
-    folder.write(folder.moved("shop", [], []))
+    folder.write(folder.state().moved("shop", [], []))
     file.write_text(file.read_text() + "B=2\n")
     folder.write(folder.read().without_plait())
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("A=1\nB=2\n", 0o600)
@@ -140,7 +137,7 @@ def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypa
     Path(".env").symlink_to("../.env")
     move(folder := find_folder([], env_files, "prod", {}), ["a"])
     assert Path("../.env").read_text() == "A=1"
-    options = folder.start_command(folder.read()).split()[2:-2]
+    options = folder.state().start_command(folder.read()).split()[2:-2]
     assert (services_in(".", *options), "--project-name=prod" in options) == (["a"], True)
 
 
@@ -181,12 +178,10 @@ def test_a_split_names_the_services_that_need_one_host() -> None:
     assert [len([*split_addresses(config, here)]) for here in (["b"], ["a", "b"])] == [1, 0]
 
 
-def test_the_labels_of_sites_are_checked_as_the_agent_does(monkeypatch) -> None:
-    monkeypatch.setenv("PATH", "")  # No Docker is asked for the image.
-
+def test_the_labels_of_sites_are_checked_as_the_agent_does() -> None:
     def check(labels: str, more: str = "") -> list[str]:
         config = config_of(f"a: {{image: lab, labels: {{plait.http: {labels}}}, {more}}}")
-        return asyncio.run(check_labels(config, ["shop_default"], Intent(MemoryStore())))
+        return check_labels(config, ["shop_default"], images={}, missing_groups={})
 
     login = f"a.example.com, plait.http.users: 'ana:$$2a$$14$${'a' * 53}'"
     assert check(login) == []
@@ -205,7 +200,7 @@ def test_the_labels_of_sites_are_checked_as_the_agent_does(monkeypatch) -> None:
 def test_an_interface_name_that_docker_may_change_is_named(interface, count) -> None:
     service = Service(networks={"lan": {"interface_name": interface}})
     config = Config("shop", {"a": service}, {"lan": Network("shop_lan")})
-    warnings = asyncio.run(check_labels(config, ["shop_lan"], Intent(MemoryStore())))
+    warnings = check_labels(config, ["shop_lan"], images={}, missing_groups={})
     assert [interface in warning for warning in warnings] == [True] * count
 
 

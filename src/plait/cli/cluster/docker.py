@@ -101,7 +101,7 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     "--renumber", is_flag=True, help="Give new subnets to this host's networks that overlap the project's."
 )
 @click.option("--undo", is_flag=True, help="Move the project back to Docker's bridges.")
-@click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks, and print the steps.")
 def move(
     session: Session,
     services: tuple[str, ...],
@@ -125,9 +125,11 @@ def move(
     containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
     compose.plait.yaml, with which Compose leaves the services of other hosts out.
     """
+    from plait.docker.compose.decision import Request
     from plait.docker.compose.folder import find_folder
     from plait.docker.compose.moving import Mover
     from plait.docker.compose.placing import Choice
+    from plait.docker.compose.reading import read_project
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
@@ -141,20 +143,20 @@ def move(
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
     given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
     choice = next(filter(given.get, given), Choice.AS_BEFORE)
-    mover = Mover(find_folder(files, env_files, project_name, os.environ), session, remark)
+    project, clients = read_project(find_folder(files, env_files, project_name, os.environ), session)
+    mover = Mover(project, clients, remark, is_dry)
     if undo:
-        placed = mover.move_back(is_dry=is_dry)
+        outcome = mover.move_back()
     else:
-        placed = mover.move(choice, services, renumber=renumber, starts=not no_start, is_dry=is_dry)
-    rows = [each._asdict() for each in placed]
+        outcome = mover.move(Request(choice, frozenset(services), starts=not no_start), renumber=renumber)
+    rows = [service._asdict() for service in outcome.services]
     answer = {
-        "name": mover.config.name,
+        "name": outcome.project,
         "driver": "bridge" if undo else "plait",
-        "here": mover.here,
-        "elsewhere": [
-            each.service for each in placed if each.belongs_to and mover.host not in each.belongs_to
-        ],
+        "here": list(outcome.plan.here),
+        "elsewhere": list(outcome.plan.elsewhere),
         "services": rows,
+        "steps": [str(step) for step in outcome.plan.steps],
     }
     columns = ("service", "runs_on") if undo else ("service", "belongs_to", "runs_on")
     session.send(Result(answer, [Table(rows, Columns(columns))]))

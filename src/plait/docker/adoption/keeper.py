@@ -28,7 +28,7 @@ from plait.intent import Intent, IntentError, Taken
 from plait.intent.commit import spares
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
+from plait.model.docker import DRIVER, MOVED_NOTES, AddressPool, MovedProject, NetworkDefinition
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
 from plait.model.topology import span
@@ -102,8 +102,9 @@ class AdoptedNetworks(Part):
             config, view = self._site.config, self._site.engine.view
             filtered = frozenset(port.network for port in view.all(Port) if port.groups)
             shared = frozenset(end.network for end in view.all(Endpoint) if end.host != config.host)
+            moved = self._site.own.records.notes(MOVED_NOTES, MovedProject)
             return HostState(
-                config.host, str(config.docker_engine), self._adoptions.by_name, filtered, shared
+                config.host, str(config.docker_engine), self._adoptions.by_name, filtered, shared, moved
             )
 
     async def _adopt(self, request: dict[str, Any]) -> None:
@@ -112,7 +113,9 @@ class AdoptedNetworks(Part):
         async with self._working:
             swap, earlier = adoption.swap or Swap(), self._adoptions.by_name.get(adoption.name)
             if earlier is not None and earlier.swap is not None:
-                swap = replace(swap, members=earlier.swap.members)
+                swap = replace(
+                    swap, members=earlier.swap.members, outdated=swap.outdated or earlier.swap.outdated
+                )
             self._adoptions.put(adoption.name, replace(adoption, swap=swap))
             try:
                 await self._swap_or_return(adoption.name)
@@ -215,7 +218,11 @@ class AdoptedNetworks(Part):
         steps = NetworkSwap(self._engine, self._networks, name, swap, partial(self._save_members, name))
         present = (await self._engine.networks_by_name()).get(name)
         is_restoring = swap.is_final and swap.former is None
-        if present is not None and (is_restoring or is_as_wanted(present, adoption.wanted)):
+        if (
+            present is not None
+            and present.id != swap.outdated
+            and (is_restoring or is_as_wanted(present, adoption.wanted))
+        ):
             await steps.connect(present.id, present.definition)
         else:
             if present is not None and present.definition.driver == adoption.wanted.driver == DRIVER:

@@ -12,25 +12,36 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from plait.docker.adoption import checks, shown_ports
+from plait.docker.adoption import changes, checks, shown_ports
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection, Server
 from plait.docker.adoption.plan import Action, Finding, Plan, Step
 from plait.docker.adoption.records import Adoption, Swap
 from plait.frontends.engines import options
+from plait.frontends.engines.labels import is_ours
 from plait.frontends.engines.provisioning import choose_prefix
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, COMPOSE_PROJECT, DRIVER, AddressPool, NetworkDefinition, plait_name
+from plait.model.docker import (
+    BRIDGE,
+    COMPOSE_HASH,
+    COMPOSE_PROJECT,
+    DRIVER,
+    AddressPool,
+    NetworkDefinition,
+    is_of_docker,
+    plait_name,
+)
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.host_uplink import EVERY_ADDRESS
 from plait.model.messages import Message
 from plait.model.topology import span
 
-_OWNERSHIP = (COMPOSE_PROJECT, "com.docker.compose.config-hash")
+_OWNERSHIP = (COMPOSE_PROJECT, COMPOSE_HASH)
 """The labels by which Compose removes or replaces a network."""
 _IP_VERSIONS = ("com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6")
 _DEFAULT_ROUTE_BITS = 7
 """A shorter prefix is a part of a default route, such as a VPN's 0.0.0.0/1."""
 _PROJECT, _GATEWAY = "plait.project", "plait.gateway"
+_RENAME = "give it a new name in the files of all hosts"
 
 
 class Planner:
@@ -47,6 +58,8 @@ class Planner:
         self._selected: list[str] = []
         self._moved: str | None = None
         """The project of `provide`. Its move only warns of losses that open nothing."""
+        self._changed: dict[str, NetworkDefinition] = {}
+        """The bridges that its files define differently, as they define them."""
         self._chance = random.Random(server.host)
         """A dry run names the same subnets as the real one, so that a firewall can be prepared."""
         self._after = {name: adoption.wanted for name, adoption in server.adoptions.items()}
@@ -92,6 +105,11 @@ class Planner:
         for name in sorted(networks, key=lambda name: (found[name] is None, name)):
             shared, defined = found[name], networks[name]
             is_own = defined is not None and self._own_network(name) is not None
+            with self._noting(name, "be as the files define it"):
+                if defined is not None:
+                    self._follow_files(defined, shared)
+            if is_own and name in self._changed:
+                continue
             if self._is_adopted(name):
                 if shared is not None and shared is not self._own_network(name):
                     self.plan.note([self._separation(name, self.plan.networks[name], shared)])
@@ -102,6 +120,8 @@ class Planner:
                 if shared is not None and not is_own:
                     model = next(iter(shared.bridges.values()), defined) or NetworkDefinition(name=name)
                     given = model.options | (defined.options if defined else {})
+                    if defined is not None:
+                        model = replace(model, labels=defined.labels, is_attachable=defined.is_attachable)
                     if project not in shared.projects and options.NETWORK not in given:
                         self.plan.note(
                             [f"network {name!r} joins {shared.network.name!r}, which is still empty"]
@@ -118,11 +138,11 @@ class Planner:
                     )
 
     @contextmanager
-    def _noting(self, name: str) -> Iterator[None]:
+    def _noting(self, name: str, aim: str = "be adopted") -> Iterator[None]:
         try:
             yield
         except Invalid as error:
-            self.plan.note([Invalid(Message.quoting(error, after=f"network {name!r} can't be adopted: "))])
+            self.plan.note([Invalid(Message.quoting(error, after=f"network {name!r} can't {aim}: "))])
 
     # -- the present state
 
@@ -150,6 +170,8 @@ class Planner:
 
     def _had_docker_gateway(self, name: str) -> bool:
         adoption = self.server.adoptions.get(name)
+        if adoption is not None and name in self._changed and _GATEWAY in adoption.bridge.options:
+            return False  # The files have asked for it, so they decide.
         return adoption is not None and adoption.wanted.options.get(_GATEWAY) == "docker"
 
     def _own_network(self, name: str) -> ClusterNetwork | None:
@@ -183,6 +205,8 @@ class Planner:
         present, defaults = self.server.networks.get(name), self.server.defaults
         if present is not None and (reason := checks.foreign_kind(present)):
             raise Invalid(reason, "connect its containers to a network of your own")
+        if name in self._changed:
+            return self._changed[name]
         if name in self.server.adoptions and (present is None or present.definition.driver == DRIVER):
             return self.server.adoptions[name].bridge
         if present is not None:
@@ -217,9 +241,7 @@ class Planner:
         self._add("adopt" if own is None else "renumber", Adoption(bridge=bridge, wanted=wanted))
 
     def _create(self, bridge: NetworkDefinition) -> None:
-        given = {span(prefix).version for prefix in bridge.prefixes}
-        chosen = (pool for pool in self._renumbered(bridge).pools if span(pool.prefix).version not in given)
-        bridge = replace(bridge, pools=(*bridge.pools, *chosen))
+        given, bridge = bridge.pools, self._with_all_pools(bridge)
         self._make_room(bridge, "choose another subnet")
         adoption = Adoption(bridge=bridge, wanted=self._on_plait(bridge, self._free_name(bridge)))
         self._add("create", replace(adoption, swap=Swap(may_share=True, takes_any_subnet=not given)))
@@ -288,6 +310,8 @@ class Planner:
         if former is not None and former.is_on_plait and not earlier and (own := self._own_network(name)):
             former = replace(former, network=own.network.id)
         adoption = replace(adoption, swap=replace(adoption.swap or Swap(), former=former))
+        if action == "change" and adoption.swap and name in self.server.networks:
+            adoption = replace(adoption, swap=replace(adoption.swap, outdated=self.server.networks[name].id))
         self.plan.steps.append(_step(self.server, action, adoption))
         self.plan.note(checks.of_swap(self.server, adoption))
         self._after[name] = adoption.wanted
@@ -296,6 +320,82 @@ class Planner:
             self.plan.note(checks.of_driver(self.server, self._cluster, adoption))
             unshown = shown_ports.findings(self.server, adoption.wanted)
             self.plan.note(unshown if self._moved is None else map(_as_warning, unshown))
+
+    # -- changes in a project's files
+
+    def _follow_files(self, files: NetworkDefinition, shared: ClusterNetwork | None) -> None:
+        """Change a network on Plait, or note a bridge's change for its adoption. Raises Invalid."""
+        name, own, present = files.name, self._own_network(files.name), self.server.networks.get(files.name)
+        if present is not None and checks.foreign_kind(present):
+            return
+        if own is None and shared is not None and (conflicts := changes.conflicts(shared, files)):
+            raise Invalid(f"{shared.network.name!r} in Plait differs ({conflicts})", "make both alike")
+        if name not in self._after:
+            return
+        has = self._bridge(name)
+        wanted = self._as_in_files(has, files, own)
+        if not (differences := changes.differences(has, wanted)):
+            return
+        if has.compose_project != self._moved:
+            problem = f"network {name!r} differs from the files ({differences}), but is not this project's"
+            self.plan.note([Message(problem, "give it a new name there, or mark it as external")])
+            return
+        self._changed[name] = wanted = self._with_all_pools(wanted)
+        if own is not None:
+            self._change(has, wanted, own)
+        elif shared is None:
+            self._make_room(wanted, "choose another subnet")
+        self.plan.note([f"the files change network {name!r} ({differences})"])
+
+    def _as_in_files(
+        self, has: NetworkDefinition, files: NetworkDefinition, own: ClusterNetwork | None
+    ) -> NetworkDefinition:
+        """A host that joins a network takes over settings that its files leave out, and it keeps these."""
+        named = {*files.options, *self.server.defaults.options}
+        address = has.options.get(options.HOST_BINDING, EVERY_ADDRESS[4])
+        if address != EVERY_ADDRESS[4] and named.isdisjoint((options.HOST_BINDING, options.LISTEN)):
+            problem = f"network {has.name!r} keeps its published ports at {address}"
+            self.plan.note([Message(problem, f"to change that, set {options.HOST_BINDING} in the files")])
+        if own is None or self._is_replaceable(own):
+            return changes.applied(has, files, self.server.defaults)
+        for option in sorted(has.options.keys() - {*files.options, options.NETWORK, _PROJECT}):
+            if is_ours(option):
+                problem = f"the shared network {has.name!r} keeps the option {option}, which the files lack"
+                self.plan.note([Message(problem, f"to end it, {_RENAME}")])
+        wanted = changes.applied(has, files, has)
+        if changes.conflicts(own, files):
+            return wanted
+        return replace(wanted, pools=has.pools, has_ipv4=has.has_ipv4)
+
+    def _is_replaceable(self, own: ClusterNetwork) -> bool:
+        """Whether a network in Plait exists only for one Docker network of this host."""
+        is_made = len(own.dockers) <= 1 and all(docker.is_made for docker in own.dockers)
+        return is_made and own.hosts <= {self.server.host} and all(map(is_of_docker, own.ports))
+
+    def _change(self, has: NetworkDefinition, bridge: NetworkDefinition, own: ClusterNetwork) -> None:
+        name, network, requested = bridge.name, own.network, options.read(_given(bridge))
+        if requested.network not in (None, network.name) or bridge.options.get(_PROJECT) not in (
+            None,
+            network.project,
+        ):
+            raise Invalid(f"it is {network.project}/{network.name} in Plait", _RENAME)
+        for group in requested.groups:
+            if (network.project, group) not in self._cluster.groups:
+                raise Invalid(f"there is no security group {group!r}", "create it first")
+        if changes.is_local(has, bridge):
+            self._join(bridge, own, action="change")
+            return
+        if not self._is_replaceable(own):
+            users = ", ".join(sorted(own.hosts - {self.server.host})) or "others in Plait"
+            raise Invalid(
+                f"they change it ({changes.differences(has, bridge)}), but it is shared with {users}", _RENAME
+            )
+        self._make_room(bridge, "choose another subnet")
+        wanted = self._on_plait(bridge, network.name)
+        if requested.metadata is None and not network.reaches_metadata:
+            wanted.options.pop("plait.metadata", None)  # Only an adopted bridge has had that access.
+        self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+        self._add("change", Adoption(bridge=bridge, wanted=wanted))
 
     # -- definitions
 
@@ -343,6 +443,12 @@ class Planner:
     def _overlapping(self, wanted: NetworkDefinition) -> list[str]:
         others = (other for other in self._after.values() if other.name != wanted.name)
         return sorted(other.name for other in others if any(_overlap(wanted, p) for p in other.prefixes))
+
+    def _with_all_pools(self, bridge: NetworkDefinition) -> NetworkDefinition:
+        """Return a network with a subnet for each of its IP versions."""
+        given = {span(prefix).version for prefix in bridge.prefixes}
+        chosen = (pool for pool in self._renumbered(bridge).pools if span(pool.prefix).version not in given)
+        return replace(bridge, pools=(*bridge.pools, *chosen))
 
     def _renumbered(self, bridge: NetworkDefinition) -> NetworkDefinition:
         """Return a network with subnets that neither this host nor the cluster has."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from plait.model.docker import DRIVER, NetworkDefinition
+from plait.model.docker import DRIVER, MovedProject, NetworkDefinition
 
 if TYPE_CHECKING:
     from plait.agent.replica.records import ReplicaRecords
@@ -53,6 +53,8 @@ class Swap(msgspec.Struct, frozen=True, kw_only=True):
     keeps_addresses: bool = True
     may_share: bool = False
     takes_any_subnet: bool = False
+    outdated: str = ""
+    """The id of a Docker network that is to be replaced, however much it resembles the wanted one."""
 
 
 class Adoption(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,6 +88,8 @@ class HostState(msgspec.Struct, frozen=True):
     adoptions: dict[str, Adoption]
     filtered: frozenset[str] = frozenset()
     shared: frozenset[str] = frozenset()
+    moved: dict[str, MovedProject] | None = None
+    """None from an earlier version."""
 
 
 class Adoptions:

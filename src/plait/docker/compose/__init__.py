@@ -1,12 +1,23 @@
-"""Compose projects, and their move from Docker's bridges to Plait.
+"""Compose projects, and their move between hosts. docs/design/applications.md has the reasons.
 
-override    the override files for a project's networks, and for a host's services
-files       a project's files and variables, as Compose finds them
-project     its networks, read without Compose, for `plait docker override`
-client      Compose's and Docker's own commands, and their answers
-folder      the files that `plait docker move` writes
-obstacles   the checks that run before anything stops
-placing     the application that a move stores
-agentless   the parts of a move on a host without an agent
-moving      the move, and the move back
+    reading --facts--> planner, agentless or undoing --steps--> executor
+
+moving     joins these three stages for `plait docker move`
+reading    asks Compose, Docker, the agent and the store
+facts      their answers
+decision   the services of this host, with all refusals and warnings; it uses the next three
+placing    the application that a move stores
+obstacles  the checks of files, labels and containers
+grants     the needs of a service on a confined host
+planner    the steps of a move
+agentless  the steps of a move on a host without an agent
+undoing    the steps of a move back
+steps      the kinds of steps
+executor   takes the steps
+
+client     Compose's command, and the project as it prints it
+folder     the files that a move writes
+override   the contents of override files
+files      a project's files and variables, as Compose finds them
+project    its networks, read without Compose, for `plait docker override`
 """

@@ -1,21 +1,70 @@
-"""The move on a host without an agent, which can't adopt networks.
+"""The steps of a move on a host without an agent, which can't adopt networks. Pure.
 
 The override file defines the networks there, and Compose recreates the containers. Functions raise Invalid.
 """
 
-import secrets
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 
-from plait.docker.compose.client import Config, Container, Network, docker
-from plait.docker.compose.override import OverrideFile, override_of
+from plait.docker.adoption.plan import Plan as NetworkPlan
+from plait.docker.compose import obstacles, planner, steps
+from plait.docker.compose.client import Config, Network
+from plait.docker.compose.decision import Request, decide, file_warnings
+from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
+from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
 from plait.docker.compose.project import ComposeNetwork, ComposeProject
+from plait.docker.compose.steps import Plan
 from plait.frontends.engines import options
-from plait.intent import Intent
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, DRIVER, DockerNetwork, plait_name
-from plait.store import keys
-from plait.store.reads import read_below
+from plait.model.docker import (
+    BRIDGE,
+    plait_name,
+)
+from plait.net.docker.containers import Container
+
+
+def plan_move(project: Project, cluster: ClusterFacts, resolver: Resolver, request: Request) -> Plan:
+    config, file = project.config, network_file(project.config)
+    names = {network.name: name_in_plait(network) for network in config.movable_networks}
+    decision = decide(project, cluster, NetworkPlan(warnings=[*file.remarks], networks=names), request)
+    bridges = [name for name in names if project.driver(name) == BRIDGE]
+    if bridges:
+        stale = project.containers_of(decision.here)
+        obstacles.check_strangers(bridges, project.strangers)
+        obstacles.check_variables(config, stale)
+        for container in stale:
+            _check_unchanged(project, container)
+    else:
+        stale = project.stranded(decision.here)
+    restarted = decision.here & {*services_of(running(stale)), *project.files.before.restarts}
+    decision = replace(decision, started=decision.started | restarted)
+    # After an interruption, nothing but the override file would show that these have run.
+    noted = sorted(restarted - project.active if request.starts else restarted)
+    lines = [*file.lines, *host_lines(config, decision.here, project.own, resolver=resolver)]
+    texts = project.files.moved(config.name, lines, decision.in_header)
+
+    planned = list(steps.fetch_images(project, decision.started))
+    planned += planner.place(project, cluster, decision)
+    planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
+    planned += steps.retire(project.containers_of(decision.elsewhere))
+    planned += steps.restore_policies(project, decision.touched)
+    planned += steps.stop(stale)
+    if bridges:
+        planned.append(steps.RemoveNetworks(bridges))
+    planned += steps.recreate(stale)
+    if planned or not planner.is_deployed(project, decision.started):
+        recreated = project.containers_of(decision.started)
+        if not project.files.before.restarts:
+            # An interrupted move has recreated those that have never run.
+            recreated = [container for container in recreated if container in stale or not container.has_run]
+        planned += planner.start(project, decision, scales=steps.scales(recreated))
+    if noted:
+        planned.append(steps.WriteFiles(texts))
+
+    is_new_split = decision.here != cluster.stored.services_of(cluster.host)
+    warnings = list(file_warnings(project.files, texts, is_new_split=is_new_split, needs_file=True))
+    if stale:
+        warnings.append("no agent adopts networks here, so the containers are recreated from the files")
+    return planner.as_plan(decision, planned, texts, warnings)
 
 
 def network_file(config: Config) -> OverrideFile:
@@ -42,64 +91,16 @@ def name_in_plait(network: Network) -> str:
     return network.driver_opts.get(options.NETWORK) or plait_name(network.name)
 
 
-async def host_name(networks: Iterable[Network], intent: Intent) -> str:
-    """Let the driver judge these new networks, and return the host that it stores with Docker's networks."""
-    with ExitStack() as trials:
-        for network in networks:
-            trials.enter_context(_trial(network))
-        ids = docker("network", "ls", "--quiet", "--no-trunc").split()
-        for stored in await read_below(intent.store, DockerNetwork, keys.DOCKER):
-            if stored.id in ids and not stored.is_of_swarm:
-                return stored.host
-    raise Invalid("the store has no network of this Docker", "name the controllers' store by --store")
-
-
-def check_unchanged(config: Config, own: Iterable[Container]) -> None:
+def _check_unchanged(project: Project, container: Container) -> None:
     """Refuse to recreate a container with another image, or with a port that is open at further addresses."""
-    for container in own:
-        image, name = container.image, config.image_of(container.service)
-        with suppress(Invalid):
-            image = docker("image", "inspect", "--format={{.Id}}", name).strip()
-        changes = [] if image == container.image else [f"run another image of {name}"]
-        for port in config.services[container.service].ports:
-            address, target = (
-                port.get("host_ip") or "0.0.0.0",
-                f"{port['target']}/{port.get('protocol', 'tcp')}",
-            )
-            if container.bindings.isdisjoint((target, at) for at in (address, "", "0.0.0.0")):
-                changes.append(f"publish {target} at {address}")
-        if changes:
-            raise Invalid(
-                f"container {container.name} would {changes[0]}",
-                "set the variables that it was started with, or run 'docker compose up -d' first",
-            )
-
-
-@contextmanager
-def _trial(network: Network) -> Iterator[None]:
-    """Hold a network under another name in Docker."""
-    name = f"plait-trial-{secrets.token_hex(4)}"
-    switches = {
-        "--internal": network.internal,
-        "--ipv6": network.enable_ipv6,
-        "--ipv4=false": not network.enable_ipv4,
-    }
-    given = network.driver_opts | {options.NETWORK: name_in_plait(network)}
-    flags = [flag for flag, is_set in switches.items() if is_set]
-    flags += (f"--opt={key}={value}" for key, value in given.items() if not key.endswith(f".{BRIDGE}.name"))
-    flags += (
-        f"--{key}={pool[key]}" for pool in network.ipam.config for key in ("subnet", "gateway") if key in pool
-    )
-    try:
-        docker("network", "create", f"--driver={DRIVER}", f"--ipam-driver={DRIVER}", *flags, name)
-    except Invalid as error:
-        problem = f"network {network.name!r} can't be created on Plait: {error}"
-        if "plugin" in str(error):
-            raise Invalid(
-                problem, "start the agent with its option docker, or 'plait docker relay'"
-            ) from None
-        raise Invalid(problem) from None
-    try:
-        yield
-    finally:
-        docker("network", "rm", name)
+    service = container.origin.service
+    remedy = "set the variables that it was started with, or run 'docker compose up -d' first"
+    if service in project.images and project.images[service].id != container.image:
+        image = project.config.image_of(service)
+        raise Invalid(f"container {container.name} would run another image of {image}", remedy)
+    for port in project.config.services[service].ports:
+        address = port.get("host_ip") or "0.0.0.0"
+        target = f"{port['target']}/{port.get('protocol', 'tcp')}"
+        open_at = {binding.host_ip for binding in container.bindings if binding.port == target}
+        if open_at.isdisjoint((address, "", "0.0.0.0")):
+            raise Invalid(f"container {container.name} would publish {target} at {address}", remedy)

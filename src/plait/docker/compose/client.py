@@ -1,4 +1,4 @@
-"""Compose's and Docker's own commands, and their answers. Calls raise Invalid with the program's reason."""
+"""Compose's command, and its answers. Calls raise Invalid with the program's reason."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -50,9 +50,14 @@ class Service(msgspec.Struct, frozen=True):
     pid: str = ""
     profiles: tuple[str, ...] = ()
     restart: str = ""
+    pull_policy: str = ""
     scale: int | None = None
     deploy: dict[str, Any] = {}
     healthcheck: object = None
+
+    @property
+    def replicas(self) -> int:
+        return int(self.deploy.get("replicas", 1)) if self.scale is None else self.scale
 
     @property
     def has_data(self) -> bool:
@@ -122,33 +127,12 @@ class Config(msgspec.Struct, frozen=True):
         used = {key for service in self.services.values() for key in service.networks}
         return {key: network for key, network in self.networks.items() if key in used}
 
+    @property
+    def movable_networks(self) -> list[Network]:
+        return [network for network in self.used_networks.values() if network.is_movable]
+
     def image_of(self, service: str) -> str:
         return self.services[service].image or f"{self.name}-{service}"
-
-
-@dataclass(frozen=True, slots=True)
-class Container:
-    """`project` and `service` are empty unless `docker compose up` has created it, from `files` in `folder`.
-
-    `error`: why its last start failed. `image`: an id. `bindings`: pairs like `80/tcp` and a host address.
-    """
-
-    name: str
-    project: str
-    service: str
-    files: tuple[str, ...]
-    folder: str
-    is_running: bool
-    has_run: bool
-    error: str
-    image: str
-    bindings: frozenset[tuple[str, str]]
-    dns: tuple[str, ...]
-    dns_search: tuple[str, ...]
-    networks: frozenset[str]
-    environment: Mapping[str, str]
-    is_holder: bool
-    """Whether it has anonymous volumes, which only it ties to its service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +141,7 @@ class Compose:
 
     command: tuple[str, ...]
     folder: Path
+    environment: Mapping[str, str] | None = None
 
     def with_options(self, *options: str) -> "Compose":
         return replace(self, command=(*self.command, *options))
@@ -173,8 +158,12 @@ class Compose:
                 config = Config(config.name, config.services | more.services, config.networks | more.networks)
         return config
 
+    def hashes(self) -> dict[str, str]:
+        """Return the digest of each active service's settings, which its containers have as a label."""
+        return dict(line.partition(" ")[::2] for line in self.run("config", "--hash=*").splitlines())
+
     def run(self, *arguments: str) -> str:
-        return _run((*self.command, *arguments), self.folder)
+        return _run((*self.command, *arguments), self.folder, self.environment)
 
 
 def find_compose(folder: Path) -> Compose:
@@ -190,82 +179,6 @@ def find_compose(folder: Path) -> Compose:
     raise Invalid(f"this host has {found}", f"install Compose {'.'.join(map(str, OLDEST))} or newer")
 
 
-def docker(*arguments: str) -> str:
-    return _run(("docker", *arguments))
-
-
-def present_networks() -> dict[str, Network]:
-    """Return Docker's networks by name, without their subnets."""
-    return {
-        shown["Name"]: Network(
-            shown["Name"],
-            internal=shown["Internal"],
-            driver=shown["Driver"],
-            driver_opts=shown["Options"] or {},
-            labels=shown["Labels"] or {},
-        )
-        for shown in _inspected("network", "--quiet")
-    }
-
-
-def all_containers() -> list[Container]:
-    """Return Docker's containers, running or not."""
-    return sorted(map(_container, _inspected("container", "--quiet", "--all")), key=lambda each: each.name)
-
-
-def exposed_ports(image: str) -> list[str]:
-    """Return the ports of an image, like `80/tcp`; none if this host lacks it."""
-    with suppress(Invalid):
-        return list(
-            _decoded(docker("image", "inspect", image), list[Any])[0]["Config"].get("ExposedPorts") or ()
-        )
-    return []
-
-
-def _inspected(kind: str, *flags: str) -> list[dict[str, Any]]:
-    """Return all objects of a kind. One that is removed after the listing fails the inspection."""
-    ids = docker(kind, "ls", *flags).split()
-    while ids:
-        try:
-            return _decoded(docker(kind, "inspect", *ids), list[dict[str, Any]])
-        except Invalid:
-            if not (gone := {*ids} - {*docker(kind, "ls", *flags).split()}):
-                raise
-            ids = [id for id in ids if id not in gone]
-    return []
-
-
-def _container(shown: Mapping[str, Any]) -> Container:
-    labels = shown["Config"]["Labels"] or {}
-    labels = labels if labels.get(f"{_LABEL}oneoff") == "False" else {}
-    state, config = shown["State"], shown["HostConfig"]
-    has_run = not state["StartedAt"].startswith("0001")
-    anonymous = {
-        each["Name"] for each in shown["Mounts"] if re.fullmatch(r"[0-9a-f]{64}", each.get("Name", ""))
-    }
-    return Container(
-        name=shown["Name"].lstrip("/"),
-        project=labels.get(f"{_LABEL}project", ""),
-        service=labels.get(f"{_LABEL}service", ""),
-        files=tuple(filter(None, labels.get(f"{_LABEL}project.config_files", "").split(","))),
-        folder=labels.get(f"{_LABEL}project.working_dir", ""),
-        is_running=state["Running"],
-        has_run=has_run,
-        error=state["Error"],
-        image=shown["Image"],
-        bindings=frozenset(
-            (port, at.get("HostIp", ""))
-            for port, places in (config.get("PortBindings") or {}).items()
-            for at in places or ()
-        ),
-        dns=tuple(config.get("Dns") or ()),
-        dns_search=tuple(config.get("DnsSearch") or ()),
-        networks=frozenset(shown["NetworkSettings"]["Networks"] or ()),
-        environment=dict(each.partition("=")[::2] for each in shown["Config"]["Env"] or ()),
-        is_holder=bool(anonymous),
-    )
-
-
 def _decoded(text: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(text, type=kind)
@@ -273,9 +186,9 @@ def _decoded(text: str, kind: type[T]) -> T:
         raise Invalid(f"Docker's answer can't be read ({error})", "use 'plait docker override'") from None
 
 
-def _run(command: Sequence[str], folder: Path | None = None) -> str:
+def _run(command: Sequence[str], folder: Path | None = None, env: Mapping[str, str] | None = None) -> str:
     try:
-        done = programs.run(*command, cwd=folder, timeout_s=_TIMEOUT_S)
+        done = programs.run(*command, cwd=folder, env=env, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
         raise Invalid(f"{command[0]} has {error.strerror}", "check that Docker answers") from None
     except OSError as error:

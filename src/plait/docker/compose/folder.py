@@ -5,6 +5,7 @@ override file, so it never hides the user's.
 Rule 2: the user's own lines in `.env` stay as they are. Plait's follow them, because the last value counts.
 Rule 3: an env file or a folder that other projects may use gets neither.
 Rule 4: the override file exists whenever `.env` names it.
+Rule 5: a text that the user has written through the link is the user's override file, and replaces the link.
 """
 
 import os
@@ -24,13 +25,15 @@ from plait.net.files import replace_file
 
 _HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
 _FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "
+_UNDO = "# An unfinished --undo starts:"
+_RESTARTS = "# An unfinished move restarts:"
 _INDENTED = rf"^ COMPOSE_FILE=.*{re.escape(OVERRIDE_FILE)}'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
 _COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
 _BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
 """A space marks Plait's lines, because `export $(xargs <.env)` fails at an earlier release's comments."""
 _IN_LIST = re.compile(rf"^((?:export )?COMPOSE_FILE=.*)[:;,]{re.escape(OVERRIDE_FILE)}", re.MULTILINE)
 """Plait's line, after a program has removed its mark."""
-_LINK = "docker-compose.override.yaml"
+LINK = "docker-compose.override.yaml"
 _EMPTY = "services: {}"
 
 
@@ -49,6 +52,20 @@ class Texts(NamedTuple):
     def services(self) -> list[str]:
         """The services that the last move has named; none if this host runs all."""
         return "".join(re.findall(rf"^{_SERVICES}(.*)", self.override, re.MULTILINE)).split()
+
+    @property
+    def undo_starts(self) -> list[str] | None:
+        """The services that an unfinished move back is to start; None if none has begun."""
+        line = re.search(rf"^{_UNDO}(.*)", self.override, re.MULTILINE)
+        return line[1].split() if line else None
+
+    @property
+    def restarts(self) -> list[str]:
+        """The services that an unfinished move has stopped, and that nothing else would start again."""
+        return "".join(re.findall(rf"^{_RESTARTS}(.*)", self.override, re.MULTILINE)).split()
+
+    def with_restarts(self, services: Sequence[str]) -> "Texts":
+        return Texts(f"{self.override}{_RESTARTS} {' '.join(services)}\n", self.env) if services else self
 
     @property
     def has_lines(self) -> bool:
@@ -108,45 +125,30 @@ class ProjectFolder:
     def _takes_link(self) -> bool:
         return self._has_usual_files and len(self.files) == 1 and not (self.has_list or self.is_shared)
 
-    def is_found(self, texts: Texts) -> bool:
-        """Whether Compose finds the override file without `--file`."""
-        return texts.has_lines or self._takes_link
-
-    def start_command(self, texts: Texts) -> str:
-        """Return the command line that starts the moved project, from the current folder."""
-        options = [f"--env-file={os.path.relpath(each, self.path)}" for each in self.env_files]
-        if self.has_named_project and not texts.has_lines:
-            options.append(f"--project-name={self.project_name}")
-        if not self.is_found(texts):
-            options += (f"--file={os.path.relpath(each, self.path)}" for each in (*self.files, self.override))
-        command = shlex.join(("docker", "compose", *options, "up", "-d"))
-        return command if self.path == Path.cwd() else f"cd {shlex.quote(str(self.path))} && {command}"
+    def state(self) -> "FolderState":
+        link = self.path / LINK
+        return FolderState(
+            folder=self,
+            before=self.read(),
+            unmoved=self.unmoved(),
+            owns_env_file=self._owns_env_file,
+            has_usual_files=self._has_usual_files,
+            takes_link=self._takes_link,
+            has_link=is_override(link) and link.is_symlink(),
+            has_copied_link=is_override(link) and not link.is_symlink(),
+            has_users_text=_has_users_text(link),
+            is_current=self.path == Path.cwd(),
+        )
 
     def read(self) -> Texts:
+        if _has_users_text(self.path / LINK):
+            return Texts("", _read(self.env_file))
         texts = Texts(_read(self.override), _read(self.env_file))
         if texts.override and not texts.override.startswith(_HEADER[:22]):
             raise Invalid(f"{self.override} was not written by 'plait docker move'", "delete or rename it")
         for number in re.findall(rf"^{_FORMAT}(\d{{1,9}})", texts.override, re.MULTILINE):
             formats.check(self.override, int(number))
         return texts
-
-    def moved(self, project: str, lines: Sequence[str], services: Sequence[str]) -> Texts:
-        """Return the contents for an override file with these lines."""
-        named = [_SERVICES + " ".join(services)] if services else []
-        body = (f"{_FORMAT}1", _PROJECT + project, *named, *(lines or [_EMPTY]))
-        override, before = _HEADER + "".join(f"{line}\n" for line in body), self.read()
-        is_usual = self._takes_link or (self._has_usual_files and not lines)
-        if not self._owns_env_file or (is_usual and not (self.has_named_project or before.has_lines)):
-            return Texts(override, before.env)
-        files = [os.path.relpath(each, self.path) for each in (*self.files, self.override)]
-        for each in files:
-            if self.separator in each or "'" in each or not each.isprintable():
-                raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
-        # make keeps quotes, so only a value that needs them has them.
-        settings = f" COMPOSE_FILE={shlex.quote(self.separator.join(files))}\n"
-        settings += f" COMPOSE_PROJECT_NAME={self.project_name}\n" if self.project_name else ""
-        own = before.without_plait().env
-        return Texts(override, (own and f"{own}\n") + settings)
 
     def unmoved(self) -> Texts:
         """Return the contents after a move back. Lines that an earlier release wrote against rule 3 stay."""
@@ -158,8 +160,15 @@ class ProjectFolder:
             else texts.without_plait()
         )
 
+    def keep_users_text(self) -> None:
+        """Apply rule 5."""
+        try:
+            self.override.replace(self.path / LINK)
+        except OSError as error:
+            raise Invalid(f"{self.path / LINK} can't be written: {error.strerror}") from None
+
     def write(self, texts: Texts) -> None:
-        both, link = [(self.override, texts.override), (self.env_file, texts.env)], self.path / _LINK
+        both, link = [(self.override, texts.override), (self.env_file, texts.env)], self.path / LINK
         is_linked = bool(texts.override) and self._takes_link and not texts.has_lines
         try:
             for file, text in both if texts.override else reversed(both):
@@ -183,6 +192,75 @@ class ProjectFolder:
         replace_file(file.resolve(), text.encode(errors="surrogateescape"), mode=model.st_mode & 0o666)
         with suppress(PermissionError):
             os.chown(file, model.st_uid, model.st_gid)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FolderState:
+    """A folder as it was read. Its methods read no file.
+
+    `before`: its texts. `unmoved`: those after a move back. `owns_env_file`: see rule 3. `has_usual_files`:
+    Compose finds the project's files by itself. `has_users_text`: see rule 5. `is_current`: it is `.`.
+    """
+
+    folder: ProjectFolder
+    before: Texts
+    unmoved: Texts
+    owns_env_file: bool = True
+    has_usual_files: bool = True
+    takes_link: bool = True
+    has_link: bool = False
+    has_copied_link: bool = False
+    has_users_text: bool = False
+    is_current: bool = True
+
+    def has(self, texts: Texts) -> bool:
+        """Whether writing these texts would change nothing."""
+        needs_link = bool(texts.override) and self.takes_link and not texts.has_lines
+        return texts == self.before and self.has_link == needs_link and not self.has_copied_link
+
+    def is_found(self, texts: Texts) -> bool:
+        """Whether Compose finds the override file without `--file`."""
+        return texts.has_lines or self.takes_link
+
+    def start_command(self, texts: Texts) -> str:
+        """Return the command line that starts the moved project, from the current folder."""
+        folder = self.folder
+        options = [f"--env-file={os.path.relpath(each, folder.path)}" for each in folder.env_files]
+        if folder.has_named_project and not texts.has_lines:
+            options.append(f"--project-name={folder.project_name}")
+        if not self.is_found(texts):
+            options += (
+                f"--file={os.path.relpath(each, folder.path)}" for each in (*folder.files, folder.override)
+            )
+        command = shlex.join(("docker", "compose", *options, "up", "-d"))
+        return command if self.is_current else f"cd {shlex.quote(str(folder.path))} && {command}"
+
+    def moved(self, project: str, lines: Sequence[str], services: Sequence[str]) -> Texts:
+        """Return the contents for an override file with these lines."""
+        folder, before, override = self.folder, self.before, _override_text(project, services, lines)
+        is_usual = self.takes_link or (self.has_usual_files and not lines)
+        if not self.owns_env_file or (is_usual and not (folder.has_named_project or before.has_lines)):
+            return Texts(override, before.env)
+        files = [os.path.relpath(each, folder.path) for each in (*folder.files, folder.override)]
+        for each in files:
+            if folder.separator in each or "'" in each or not each.isprintable():
+                raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
+        # make keeps quotes, so only a value that needs them has them.
+        settings = f" COMPOSE_FILE={shlex.quote(folder.separator.join(files))}\n"
+        settings += f" COMPOSE_PROJECT_NAME={folder.project_name}\n" if folder.project_name else ""
+        own = before.without_plait().env
+        return Texts(override, (own and f"{own}\n") + settings)
+
+    def undoing(self, project: str, services: Sequence[str], started: Sequence[str]) -> Texts:
+        """Return the contents during a move back. They override nothing, and let the next run finish it."""
+        lines = [" ".join((_UNDO, *started)), _EMPTY]
+        return Texts(_override_text(project, services, lines), self.before.env)
+
+
+def _override_text(project: str, services: Sequence[str], lines: Sequence[str]) -> str:
+    named = [_SERVICES + " ".join(services)] if services else []
+    body = (f"{_FORMAT}1", _PROJECT + project, *named, *(lines or [_EMPTY]))
+    return _HEADER + "".join(f"{line}\n" for line in body)
 
 
 def find_folder(
@@ -211,9 +289,18 @@ def find_folder(
 
 def is_override(file: Path) -> bool:
     """Whether a file is Plait's: the override file, the link, or a copy that scp has made of the link."""
-    if file.name != _LINK:
+    if file.name != LINK:
         return file.name == OVERRIDE_FILE
-    return os.readlink(file) == OVERRIDE_FILE if file.is_symlink() else _read(file).startswith(_HEADER)
+    if file.is_symlink():
+        return os.readlink(file) == OVERRIDE_FILE and not _has_users_text(file)
+    return _read(file).startswith(_HEADER)
+
+
+def _has_users_text(link: Path) -> bool:
+    if not link.is_symlink() or os.readlink(link) != OVERRIDE_FILE:
+        return False
+    text = _read(link)
+    return bool(text) and _HEADER[:22] not in text
 
 
 def _read(file: Path) -> str:

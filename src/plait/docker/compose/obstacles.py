@@ -1,17 +1,15 @@
-"""The checks that run before a move stops anything. Each raises Invalid with the remedy."""
+"""The checks that run before a move stops anything. Each raises Invalid with the remedy. Pure."""
 
-import os
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from pathlib import Path
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from plait.docker.compose.client import Config, Container, exposed_ports
-from plait.docker.compose.folder import ProjectFolder, is_override
+from plait.docker.compose.client import Config
 from plait.docker.driver.protocol import interface_prefix
 from plait.frontends.engines import labels
-from plait.intent import Intent, NotFound
 from plait.model.checks import Invalid
+from plait.net.docker.containers import Container
+from plait.net.docker.objects import Image
 
 
 def check_names(config: Config, named: Iterable[str]) -> None:
@@ -63,53 +61,42 @@ def split_addresses(config: Config, here: Collection[str]) -> Iterator[str]:
             yield f"{name!r} has network_mode host, so it can't reach {apart} on another host"
 
 
-def check_files(folder: ProjectFolder, project: str, containers: Sequence[Container]) -> None:
-    """Refuse a forgotten `--project-name` or `--file`. A fresh folder has its own copy of each file."""
-    known = {os.path.realpath(each) for each in folder.files}
-    own = [each for each in containers if each.project == project]
-    for other in () if own or folder.project_name else containers:
-        if known <= {*map(os.path.realpath, other.files)}:
-            raise Invalid(
-                f"these files run as project {other.project!r}",
-                f"add '--project-name {other.project}', or '--project-name {project}' for a second copy",
-            )
-    for container in own:
-        for file in map(Path, container.files):
-            copy = folder.files[0].parent / os.path.relpath(file, container.folder or file.parent)
-            if (
-                copy.exists()
-                and not is_override(copy)
-                and known.isdisjoint(map(os.path.realpath, (file, copy)))
-            ):
-                raise Invalid(
-                    f"container {container.name} was created from {file}",
-                    "name all its files by -f, or run 'docker compose up -d --force-recreate' first",
-                )
+def changed_variables(config: Config, container: Container) -> Iterator[str]:
+    """Yield the variables to which the files give another value than a container has."""
+    environment = container.environment
+    for name, value in config.services[container.origin.service].environment.items():
+        has = environment.get(name, "").replace("$", "$$")
+        if value is not None and value != has and not name.startswith("COMPOSE_"):
+            yield name
 
 
 def check_variables(config: Config, own: Iterable[Container]) -> None:
     """Refuse to recreate containers with other variables: sudo drops those of the user's shell."""
-    for container in (each for each in own if each.is_running):
-        for name, value in config.services[container.service].environment.items():
-            has = container.environment.get(name, "").replace("$", "$$")
-            if value is not None and value != has and not name.startswith("COMPOSE_"):
-                raise Invalid(
-                    f"container {container.name} would get another value of {name}",
-                    "set the variables that it was started with, or run 'docker compose up -d' first",
-                )
+    for container in (each for each in own if each.state.running):
+        for name in changed_variables(config, container):
+            raise Invalid(
+                f"container {container.name} would get another value of {name}",
+                "set the variables that it was started with, or run 'docker compose up -d' first",
+            )
 
 
 def check_strangers(networks: Collection[str], others: Iterable[Container]) -> None:
     """Refuse to replace a network under a container that the move would not create again."""
     for container in others:
-        for network in sorted(container.networks.intersection(networks)):
+        for network in sorted(container.networks.keys() & networks):
             raise Invalid(
                 f"container {container.name} is in network {network}, but is no service of the project",
                 f"remove it, or run 'docker network disconnect {network} {container.name}'",
             )
 
 
-async def check_labels(config: Config, networks: Collection[str], intent: Intent) -> list[str]:
+def check_labels(
+    config: Config,
+    networks: Collection[str],
+    *,
+    images: Mapping[str, Image],
+    missing_groups: Mapping[str, str],
+) -> list[str]:
     """Refuse labels that the agent would refuse in these networks of Docker's, and return its warnings."""
     warnings: list[str] = []
     for name, service in config.services.items():
@@ -120,9 +107,10 @@ async def check_labels(config: Config, networks: Collection[str], intent: Intent
         try:
             settings = labels.read(given)
             for group in settings.groups:
-                await intent.groups.get(group)
-            _check_features(config, name, settings)
-        except (Invalid, NotFound) as error:
+                if group in missing_groups:
+                    raise Invalid(missing_groups[group])
+            _check_features(config, name, settings, images.get(name))
+        except Invalid as error:
             raise Invalid(f"service {name!r}: {error}") from None
         findings = [*labels.without_effect(given), *labels.warnings(settings)]
         findings += (
@@ -134,10 +122,12 @@ async def check_labels(config: Config, networks: Collection[str], intent: Intent
     return warnings
 
 
-def _check_features(config: Config, name: str, settings: labels.ContainerSettings) -> None:
+def _check_features(
+    config: Config, name: str, settings: labels.ContainerSettings, image: Image | None
+) -> None:
     service = config.services[name]
     for label, text in settings.of_features:
-        ports = [*exposed_ports(config.image_of(name)), *service.expose]
+        ports = [*(image.exposed_ports if image else ()), *service.expose]
         ports += (f"{port.get('target')}/{port.get('protocol', 'tcp')}" for port in service.ports)
         numbers = (str(port).removesuffix("/tcp") for port in ports)
         exposed = tuple(sorted({int(number) for number in numbers if number.isdecimal()}))

@@ -5,13 +5,13 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from plait.docker.compose.client import Config, Container, Service
+from plait.docker.compose.client import Config, Service
 from plait.docker.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
 from plait.frontends.engines.options import read as read_options
 from plait.model.checks import Invalid
 from plait.model.docker import plait_name
 from plait.model.host_address import RESOLVERS, any_resolver
-from plait.net.host_uplink.docker_dns import default_setting
+from plait.net.docker.containers import Container
 
 _DRIVER = "plait"
 _NAME_OPTION = "plait.network"
@@ -34,6 +34,15 @@ class OverrideFile:
     lines: tuple[str, ...]
     remarks: tuple[str, ...]
     refusals: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Resolver:
+    """The `zone` of Plait's resolver, and the settings of containers that have none of their own."""
+
+    zone: str
+    search: Sequence[str] = ()
+    options: Sequence[str] = ()
 
 
 def override_of(project: ComposeProject) -> OverrideFile:
@@ -103,17 +112,21 @@ def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork])
 
 
 def host_lines(
-    config: Config, here: Collection[str], containers: Sequence[Container] = (), *, zone: str = ""
+    config: Config,
+    here: Collection[str],
+    containers: Sequence[Container] = (),
+    *,
+    resolver: Resolver | None = None,
 ) -> list[str]:
     """Return the file with which Compose starts only these services. `containers`: the project's, here.
 
-    With the `zone` of Plait's resolver, the services get that resolver, because no agent answers them first.
+    The services get the `resolver` on a host where no agent answers them first.
     """
     lines: list[str] = []
     for name, service in config.services.items():
-        own = [each for each in containers if each.service == name]
-        resolver = _new_resolver_lines(config, service, zone) if zone else _resolver_lines(service, own)
-        fields = list(resolver if name in here else _elsewhere(own))
+        own = [each for each in containers if each.origin.service == name]
+        dns = _new_resolver_lines(config, service, resolver) if resolver else _resolver_lines(service, own)
+        fields = list(dns if name in here else _elsewhere(own))
         local = {other: how for other, how in service.depends_on.items() if other in here}
         if local != service.depends_on:
             # Before Compose 2.29, `!reset` of one key misses the items of a list.
@@ -127,18 +140,21 @@ def host_lines(
 
 def has_added_resolver(service: Service, container: Container) -> bool:
     """Whether a move without adoption has given a container Plait's resolver."""
-    return any(first in RESOLVERS and first not in service.dns for first in container.dns[:1])
+    return any(
+        first in RESOLVERS and first not in service.dns for first in (container.host_config.dns or [])[:1]
+    )
 
 
 def _resolver_lines(service: Service, containers: Sequence[Container]) -> Iterator[str]:
     """Keep the settings of that move, because Compose would recreate a database without them."""
     for container in [each for each in containers if has_added_resolver(service, each)][:1]:
-        yield _list_line("dns", container.dns[0], *service.dns)
-        if container.dns_search and service.dns_search in ((), container.dns_search[1:]):
-            yield _list_line("dns_search", *container.dns_search)
+        servers, domains = container.host_config.dns or [], tuple(container.host_config.dns_search or ())
+        yield _list_line("dns", servers[0], *service.dns)
+        if domains and service.dns_search in ((), domains[1:]):
+            yield _list_line("dns_search", *domains)
 
 
-def _new_resolver_lines(config: Config, service: Service, zone: str) -> Iterator[str]:
+def _new_resolver_lines(config: Config, service: Service, resolver: Resolver) -> Iterator[str]:
     if not (
         networks := [config.networks[key] for key in service.networks if config.networks[key].is_movable]
     ):
@@ -146,14 +162,14 @@ def _new_resolver_lines(config: Config, service: Service, zone: str) -> Iterator
     ours = any_resolver(version=4 if any(network.enable_ipv4 for network in networks) else 6)
     yield _list_line("dns", ours, *(server for server in service.dns if server not in RESOLVERS))
     # With ndots, Docker forwards no name without a dot.
-    if any(option.startswith("ndots:") for option in service.dns_opt or default_setting("options")):
-        domains = service.dns_search or default_setting("search")
+    if any(option.startswith("ndots:") for option in service.dns_opt or resolver.options):
+        zone, domains = resolver.zone, service.dns_search or resolver.search
         yield _list_line("dns_search", zone, *(domain for domain in domains if domain not in (".", zone)))
 
 
 def _elsewhere(containers: Sequence[Container]) -> Iterator[str]:
     """The profile keeps the image of another host's service away. The scale holds if a command names it."""
-    holders = sum(each.is_holder for each in containers)
+    holders = sum(each.has_anonymous_volumes for each in containers)
     yield f"profiles: {OVERRIDE} [plait-elsewhere]"
     yield f"scale: {holders}"
     yield f"deploy: {OVERRIDE} {{replicas: {holders}}}"

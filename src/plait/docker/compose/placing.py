@@ -39,6 +39,8 @@ class Placement:
     runs_on: Mapping[str, Collection[str]]
     present: frozenset[str]
     in_folder: Collection[str] | None
+    retired: frozenset[str] = frozenset()
+    """The services whose containers are here only to hold their volumes."""
 
     def __call__(self, stored: Application) -> Application:
         known = stored.with_services(
@@ -60,7 +62,7 @@ class Placement:
         """Return this host's services; None for all, also for future ones."""
         is_known = self.host in stored.hosts
         refused = {service.name for service in known.services if service.is_refused_on(self.host)}
-        before = known.services_of(self.host) if is_known else {*self.present} - refused
+        before = known.services_of(self.host) if is_known else {*self.present} - refused - self.retired
         match self.choice:
             case Choice.ALL:
                 return None
@@ -72,7 +74,9 @@ class Placement:
                 return before - self.named
             case Choice.AS_BEFORE:
                 is_unsplit = self.in_folder is not None and not self.in_folder and not refused
-                return before if is_known and not is_unsplit else {*(self.in_folder or ())} or None
+                if is_known and not is_unsplit:
+                    return before
+                return set(self.in_folder) if self.in_folder else None
 
     def _described(self, stored: Application, name: str) -> ApplicationService:
         """Return a service as the files have it. A new one belongs where it runs."""

@@ -22,7 +22,7 @@ from plait.docker.containers.describing import Describer, is_labelled, lacks_def
 from plait.docker.containers.dns_servers import DnsServers
 from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.leftovers import Leftovers
-from plait.docker.containers.placement import MovedProject, PlacementGuard
+from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
 from plait.docker.containers.service_labels import SERVICE_ID, ServiceLabels
@@ -37,6 +37,7 @@ from plait.frontends.engines.labels import is_ours
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
+from plait.model.docker import MovedProject
 from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness

@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import PurePath
 from typing import NamedTuple
 
-import msgspec
 import structlog
 from msgspec.structs import replace
 
@@ -25,7 +24,7 @@ from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
 from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
 from plait.model.checks import Invalid
-from plait.model.docker import OVERRIDE_FILE, DockerNetwork
+from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import SERVICE_MISPLACED
 from plait.model.faults import Fault
@@ -36,22 +35,8 @@ from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
 
-_NOTES = "moved project"
 _LABEL = "com.docker.compose."
 _ANSWERS_WITHIN_S = 10.0
-
-
-class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A Compose project that `plait docker move` has moved on this host.
-
-    `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
-    `services`: those that need that version's override file, without which they return to a bridge.
-    """
-
-    project: str
-    folder: str
-    services: tuple[str, ...]
-    placed_in: str = ""
 
 
 class _Composed(NamedTuple):
@@ -87,7 +72,7 @@ class PlacementGuard:
         """Is called when the result of `split_by_file` may have changed."""
         self._site, self._engine, self._queue = site, engine, queue
         self._host, self._records = site.config.host, site.own.records
-        self._moved = self._records.notes(_NOTES, MovedProject)
+        self._moved = self._records.notes(MOVED_NOTES, MovedProject)
         self._projects: dict[str, str] = {}
         """The projects of this host's Docker networks, by Docker's ids."""
         self._refusals: dict[tuple[str, str, str], _Refusal] = {}
@@ -101,8 +86,8 @@ class PlacementGuard:
 
     def put(self, moved: MovedProject) -> None:
         """Note a move, or a move back."""
-        self._records.note(_NOTES, moved.project, moved if moved.services or moved.placed_in else None)
-        self._moved = self._records.notes(_NOTES, MovedProject)
+        self._records.note(MOVED_NOTES, moved.project, moved if moved.services or moved.placed_in else None)
+        self._moved = self._records.notes(MOVED_NOTES, MovedProject)
         self._queue.add(moved.project, self._take_over)
         self._read_records()
         self.on_change()

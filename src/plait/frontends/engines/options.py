@@ -18,6 +18,7 @@ MTU, NETWORK, LISTEN, RESERVATION = "plait.mtu", "plait.network", "plait.listen"
 _DOCKERS = "com.docker.network."
 _BRIDGES = f"{_DOCKERS}bridge."
 _DOCKERS_MTU = f"{_DOCKERS}driver.mtu"
+BRIDGE_NAME = f"{_BRIDGES}name"
 HOST_BINDING = f"{_BRIDGES}host_binding_ipv4"
 OF_ALL_HOSTS = (_DOCKERS_MTU, "plait.metadata")
 """Properties of a bridge that a host leaves to the network that it joins."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
+from plait.intent.cluster.host_states import host_states
 from plait.intent.commit.transactions import (
     Failed,
     Plan,
@@ -32,6 +33,11 @@ async def container_ports(store: Reader, project: str) -> list[Port]:
     networks &= {key.removeprefix(keys.DOCKED).partition("/")[0] for key in docked.items}
     snapshots = await store.snapshots([keys.port.prefix(id) for id in sorted(networks)]) if networks else []
     return [port for snapshot in snapshots for port in readable(Port, snapshot.items)]
+
+
+async def down_hosts(store: Reader) -> set[str]:
+    """Return the hosts whose containers don't run, though the store still has their ports."""
+    return {state.host.name for state in await host_states(store) if state.is_down}
 
 
 class Applications(NamedObjects[Application]):

@@ -71,6 +71,11 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
         return self.live is not None and not self.lost_by
 
     @property
+    def is_down(self) -> bool:
+        """Whether its containers count as stopped. They run on if only its agent is down."""
+        return not self.alive and not self.host.is_unattended
+
+    @property
     def silent_since(self) -> float | None:
         """When its agent ended, in seconds since 1970; None while it runs, or if the end is unknown."""
         return self.host.silent_since if self.health is None else None

@@ -349,3 +349,12 @@ async def test_the_records_of_a_lost_disk_come_back_from_the_store(server):
     server.restart_agent()
     await server.settle(5)
     assert (await records(server), server.docker.changes) == (before, [])
+
+
+@on_server
+async def test_an_outdated_network_is_replaced_though_it_resembles_the_wanted_one(server: Server):
+    await shop(server)
+    await server.call("adopt", adoption())
+    former, id, before = (await records(server))["shop"], server.docker.networks["shop"], members(server)
+    await server.call("adopt", replace(former, swap=Swap(former=former, outdated=id)))
+    assert (server.docker.networks["shop"] != id, members(server)) == (True, before)

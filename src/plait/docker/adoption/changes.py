@@ -1,0 +1,126 @@
+"""The changes that a project's files make to an existing network. Pure.
+
+Compose can't change an adopted network, so `plait docker move` compares the whole definition. A setting that
+the files leave open stays as it is: a subnet, a gateway, the name in Plait, a default of the daemon.
+"""
+
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_address, ip_network
+
+from msgspec.structs import replace
+
+from plait.docker.adoption.facts import ClusterNetwork
+from plait.frontends.engines import options
+from plait.model.checks import Invalid
+from plait.model.docker import AddressPool, NetworkDefinition
+from plait.model.topology import span
+
+_OF_COMPOSE = "com.docker.compose."
+_IPV4, _IPV6 = "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"
+_IDENTITY = (options.NETWORK, "plait.project")
+
+
+def applied(
+    has: NetworkDefinition, files: NetworkDefinition, defaults: NetworkDefinition
+) -> NetworkDefinition:
+    """Return a network as the files define it. They need not name the settings of `defaults`.
+
+    The result lacks a pool for a new IP version without a subnet. Raises Invalid.
+    """
+    has_ipv4 = files.has_ipv4 and files.options.get(_IPV4) != "false"
+    has_ipv6 = files.has_ipv6 or files.options.get(_IPV6) == "true" or (has.has_ipv6 and defaults.has_ipv6)
+    kept = {*_IDENTITY, *defaults.options}
+    if options.LISTEN not in files.options:
+        kept.add(options.HOST_BINDING)  # It may be a former default of the daemon, and it keeps ports closed.
+    pools = _pools(has, files, 4) if has_ipv4 else []
+    pools += _pools(has, files, 6) if has_ipv6 else []
+    return replace(
+        files,
+        pools=tuple(pools),
+        options={key: value for key, value in has.options.items() if key in kept} | files.options,
+        has_ipv4=has_ipv4,
+        has_ipv6=has_ipv6,
+    )
+
+
+def differences(has: NetworkDefinition, wanted: NetworkDefinition) -> str:
+    """Return the settings that differ, in Compose's words; "" if none does."""
+    named = list(_of_addressing(has, wanted))
+    if has.is_attachable != wanted.is_attachable:
+        named.append("attachable")
+    named += (f"option {key}" for key in _unequal(has.options, wanted.options) if key not in (_IPV4, _IPV6))
+    named += (
+        f"label {key}" for key in _unequal(has.labels, wanted.labels) if not key.startswith(_OF_COMPOSE)
+    )
+    return ", ".join(named)
+
+
+def ignored_by(has: NetworkDefinition, files: NetworkDefinition) -> str:
+    """As `differences`, for a network that Compose has created on Plait, which makes no Linux bridge."""
+    given = {key: value for key, value in files.options.items() if key != options.BRIDGE_NAME}
+    defaults = NetworkDefinition(name="", options={options.BRIDGE_NAME: ""})
+    return differences(has, applied(has, replace(files, options=given), defaults))
+
+
+def is_local(has: NetworkDefinition, wanted: NetworkDefinition) -> bool:
+    """Whether a change concerns only this host's containers, so that the network in Plait can stay."""
+
+    def of_all_hosts(network: NetworkDefinition) -> options.NetworkOptions:
+        given = {k: v for k, v in network.options.items() if options.is_for_driver(k) and k not in _IDENTITY}
+        return replace(options.read(given), groups=(), listen="", has_docker_gateway=False)
+
+    return not any(_of_addressing(has, wanted)) and of_all_hosts(has) == of_all_hosts(wanted)
+
+
+def conflicts(shared: ClusterNetwork, files: NetworkDefinition) -> str:
+    """Return the settings of the files that a network in Plait contradicts; "" if it contradicts none."""
+    gateways = {subnet.prefix: subnet.gateway for subnet in shared.subnets}
+    versions = {subnet.version for subnet in shared.subnets}
+    named = ["internal"] if files.is_internal != shared.network.is_internal else []
+    if files.has_ipv6 and versions == {4}:
+        named.append("enable_ipv6")
+    for pool in _declared(files):
+        is_there = pool.prefix in gateways and pool.gateway in ("", gateways[pool.prefix])
+        if span(pool.prefix).version in versions and not is_there:
+            named.append(f"subnet {pool.prefix}")
+    return ", ".join(named)
+
+
+def _pools(has: NetworkDefinition, files: NetworkDefinition, version: int) -> list[AddressPool]:
+    present = {pool.prefix: pool for pool in has.pools if span(pool.prefix).version == version}
+    declared = [pool for pool in _declared(files) if span(pool.prefix).version == version]
+    if not declared:
+        return list(present.values())
+    return [
+        replace(pool, gateway=pool.gateway or present.get(pool.prefix, pool).gateway) for pool in declared
+    ]
+
+
+def _declared(network: NetworkDefinition) -> Iterator[AddressPool]:
+    """Yield the pools in Docker's spelling. A subnet like 0.0.0.0/24 leaves the choice to Docker."""
+    for pool in network.pools:
+        try:
+            prefix = ip_network(pool.prefix, strict=False)
+            gateway = pool.gateway and str(ip_address(pool.gateway))
+            assigned = pool.range and str(ip_network(pool.range, strict=False))
+        except ValueError as error:
+            raise Invalid(str(error), "correct its 'ipam' in the files") from None
+        if not prefix.network_address.is_unspecified:
+            yield AddressPool(str(prefix), gateway, assigned, pool.reserved)
+
+
+def _of_addressing(has: NetworkDefinition, wanted: NetworkDefinition) -> Iterator[str]:
+    if has.is_internal != wanted.is_internal:
+        yield "internal"
+    if has.has_ipv4 != wanted.has_ipv4:
+        yield "enable_ipv4"
+    if has.has_ipv6 != wanted.has_ipv6:
+        yield "enable_ipv6"
+    before, after = ({pool.prefix: pool for pool in _declared(network)} for network in (has, wanted))
+    unequal = _unequal(before, after)
+    for prefix in [prefix for prefix in unequal if prefix in after] or unequal:
+        yield f"subnet {prefix}"
+
+
+def _unequal(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
+    return sorted(key for key in {*one, *other} if one.get(key) != other.get(key))

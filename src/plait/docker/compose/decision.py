@@ -1,0 +1,196 @@
+"""The services that a move gives this host, and those that it starts. Pure.
+
+A host's first move leaves each container that stays as it is. Later moves deploy the files.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from plait.docker.adoption import changes
+from plait.docker.adoption.plan import Plan as NetworkPlan
+from plait.docker.compose import grants, obstacles
+from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
+from plait.docker.compose.folder import FolderState, Texts
+from plait.docker.compose.placing import Choice, Placement
+from plait.frontends.engines import options
+from plait.model.applications import Application, Mode
+from plait.model.checks import Invalid
+from plait.model.docker import (
+    BRIDGE,
+    COMPOSE_HASH,
+    DRIVER,
+    OVERRIDE_FILE,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The user's arguments."""
+
+    choice: Choice = Choice.AS_BEFORE
+    named: frozenset[str] = frozenset()
+    starts: bool = True
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Decision:
+    placement: Placement
+    placed: Application
+    here: set[str]
+    """The services of the files that belong to this host afterwards."""
+    elsewhere: set[str]
+    wanted: set[str]
+    """Those of this host that are to run."""
+    started: set[str]
+    """Those of them that Compose is to start or to deploy."""
+    is_first: bool
+    warnings: list[str]
+
+    @property
+    def touched(self) -> set[str]:
+        """The services of this host whose containers may change."""
+        return self.started if self.is_first else self.here
+
+    @property
+    def in_header(self) -> list[str]:
+        """The services that the override file names; none if this host runs all, also future ones."""
+        if self.placement.host in self.placed.default_hosts and not self.elsewhere:
+            return []
+        return sorted(self.here) or ["-"]
+
+
+def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Decision:
+    """Run the checks of every move. Raises Invalid."""
+    config, host, stored, before = project.config, cluster.host, cluster.stored, project.files.before
+    obstacles.check_names(config, sorted(request.named))
+    networks.check()
+    _check_composes_networks(project, networks)
+    has_bridge = BRIDGE in map(project.driver, networks.networks)
+    origins = [container.origin for container in project.containers]
+    placement = Placement(
+        config=config,
+        host=host,
+        choice=request.choice,
+        named=request.named,
+        networks=_plait_networks(project, networks),
+        runs_on=cluster.runs_on,
+        present=frozenset(origin.service for origin in origins if origin.project == config.name),
+        in_folder=before.services if before.project else None,
+        retired=frozenset(() if has_bridge else _retired(project)),
+    )
+    of_labels = obstacles.check_labels(
+        config, placement.networks, images=project.images, missing_groups=cluster.missing_groups
+    )
+    placed = placement(stored)
+    if cluster.confined:
+        grants.check_move(cluster.confined, stored, placed)
+    here = placed.services_of(host) & config.services.keys()
+    if request.choice is Choice.AS_BEFORE and host not in stored.hosts:
+        _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
+    obstacles.check_split(config, here)
+
+    is_first = has_bridge or not (host in stored.hosts or before.project)
+    wanted = here & (project.wanted | request.named)
+    started = set(wanted) if request.starts else set()
+    if is_first and project.running & here:
+        # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
+        started.difference_update(services_of(c for c in project.own if c.has_run or not c.state.error))
+    return Decision(
+        placement=placement,
+        placed=placed,
+        here=here,
+        elsewhere=config.services.keys() - here,
+        wanted=wanted,
+        started=started,
+        is_first=is_first,
+        warnings=[*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)],
+    )
+
+
+def _retired(project: Project) -> list[str]:
+    """Return the services that an earlier move has taken from this host, and whose containers have stayed."""
+    if project.agent is not None and project.config.name not in (project.agent.moved or ()):
+        return []
+    return services_of(filter(is_retired, project.own))
+
+
+def _check_composes_networks(project: Project, networks: NetworkPlan) -> None:
+    """Refuse a change of a network on Plait that neither the agent nor Compose would apply.
+
+    Since version 2.31, Compose labels its networks with a digest, and replaces a changed one.
+    """
+    of_agent = {*project.adopted, *(step.name for step in networks.steps)}
+    for key, network in project.config.used_networks.items():
+        if network.external or network.name in of_agent or project.driver(network.name) != DRIVER:
+            continue
+        has = project.networks[network.name].definition
+        if has.compose_project != project.config.name or COMPOSE_HASH in has.labels:
+            continue
+        if differences := changes.ignored_by(has, network.definition(project.config.name, key)):
+            raise Invalid(
+                f"the files change network {network.name!r} ({differences}), which Compose would ignore",
+                "give it a new name in the files, or run 'docker compose down' first",
+            )
+
+
+def _plait_networks(project: Project, networks: NetworkPlan) -> dict[str, str]:
+    """Return the names in Plait by those in Docker; "" for a network that has none of its own choice."""
+    by_user = {
+        network.name: options.read(project.options_of(network)).network or ""
+        for network in project.config.used_networks.values()
+        if DRIVER in (network.driver, project.driver(network.name))
+    }
+    if not (by_user or networks.networks):
+        reason = "; ".join(networks.warnings) or "all its services have a network_mode"
+        raise Invalid(f"project {project.config.name!r} has no network to move: {reason}")
+    return by_user | networks.networks
+
+
+def _refuse_copies(project: Project, cluster: ClusterFacts, placed: Application, *, has_bridge: bool) -> None:
+    """Refuse another host's service that nobody has named. An override file may be a copy of its own."""
+    wanted = placed.services_of(cluster.host) & project.wanted
+    for service in placed.services:
+        runs_on = cluster.runs_on.get(service.name)
+        hosts = runs_on or sorted({*service.hosts} - {cluster.host})
+        has_copy_already = service.name in project.running and (has_bridge or runs_on)
+        if service.name in wanted and hosts and not has_copy_already:
+            verb = "runs on" if runs_on else "belongs to"
+            raise Invalid(
+                f"service {service.name!r} {verb} {', '.join(hosts)}", "name the services of this host"
+            )
+
+
+def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here: set[str]) -> Iterator[str]:
+    config, former = project.config, cluster.stored.services_of(cluster.host)
+    if here != former:
+        yield from obstacles.split_volumes(config, here)
+        yield from obstacles.split_addresses(config, here)
+    for service in placed.services:
+        name, own = service.name, [c for c in project.containers_of([service.name]) if c.has_run]
+        if name not in config.services:
+            continue
+        if not (config.services[name].has_data or any(c.has_anonymous_volumes for c in own)):
+            continue
+        others = ", ".join(sorted({*service.hosts} - {cluster.host}))
+        if others and name in here - former:
+            yield f"service {name!r} also belongs to {others}, and the copy here has data of its own"
+        if name not in here and any(c.state.running or not c.has_anonymous_volumes for c in own):
+            yield f"the data of service {name!r} stays on this host, and no other host uses it"
+    leaving = project.running - here
+    for name in sorted(project.running & here):
+        if left := ", ".join(sorted(config.services[name].depends_on.keys() & leaving)):
+            yield f"if {name!r} remembers the address of {left}, restart it once another host runs that"
+    for host in sorted(placed.hosts.intersection(cluster.down) - {cluster.host}):
+        yield f"host {host} is down, with its services {', '.join(sorted(placed.services_of(host)))}"
+    if unplaced := [s.name for s in placed.services if not s.hosts and s.mode is not Mode.OPTIONAL]:
+        yield f"some services have no host: run 'plait docker move --add {' '.join(unplaced)}' on one"
+    if placed.name != config.name:
+        yield "the project's name is too long for an application, so hosts refuse none of its services"
+
+
+def file_warnings(files: FolderState, texts: Texts, *, is_new_split: bool, needs_file: bool) -> Iterator[str]:
+    """Yield the calls of Compose that would miss the override file."""
+    if texts.has_lines and not files.before.has_lines and is_new_split:
+        yield f"Compose's --project-directory no longer finds this project: use 'cd {files.folder.path}'"
+    if needs_file and (files.folder.has_named_files or not files.is_found(texts)):
+        yield f"Compose needs {OVERRIDE_FILE} on this host: from now on, run: {files.start_command(texts)}"

@@ -1,0 +1,98 @@
+"""Takes the steps of a plan, and decides nothing.
+
+A failed deployment is not undone, because the former files are gone. The error has Docker's state.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import assert_never
+
+import msgspec
+
+from plait.docker.adoption.facts import ask_agent
+from plait.docker.compose import reading, steps
+from plait.docker.compose.facts import Project
+from plait.docker.compose.reading import Clients
+from plait.docker.compose.steps import Step
+from plait.intent import Intent, NotFound
+from plait.model.checks import Invalid
+from plait.net.docker.engine import DockerEngine
+from plait.store.api import StoreError
+
+
+@dataclass(frozen=True, slots=True)
+class Executor:
+    project: Project
+    clients: Clients
+
+    def take(self, step: Step) -> None:
+        """Raises Invalid, IntentError and StoreError."""
+        clients, folder = self.clients, self.project.files.folder
+        match step:
+            case steps.FetchImage(verb, service):
+                clients.compose.run(verb, service)
+            case steps.SwapNetwork(swap):
+                self._ask_agent("adopt", swap.adoption)
+            case steps.RemoveNetworks(names):
+                for name in names:
+                    clients.docker(partial(DockerEngine.remove_network, network=name))
+            case steps.Place(placement):
+                self._in_store(lambda to: to.applications.change(placement.config.name, placement))
+            case steps.Leave():
+                self._leave(step)
+            case steps.Guard(moved):
+                self._ask_agent("moved", moved)
+            case steps.KeepUsersText():
+                folder.keep_users_text()
+            case steps.WriteFiles(texts):
+                folder.write(texts)
+            case steps.Stop(services):
+                clients.compose.run("stop", *services)
+            case steps.Remove(containers):
+                for container in containers:
+                    clients.docker(partial(DockerEngine.remove_container, id=container.id))
+            case steps.SetRestart(container, policy):
+                clients.docker(partial(DockerEngine.set_restart_policy, id=container.id, policy=policy))
+            case steps.Recreate():
+                self._up(step, "--no-start", "--no-deps", "--force-recreate")
+            case steps.Start():
+                self._start(step)
+            case _:
+                assert_never(step)
+
+    def _ask_agent(self, call: str, request: msgspec.Struct) -> None:
+        caller = self.clients.caller
+        caller.wait(ask_agent(caller.agent_socket, call, **msgspec.to_builtins(request)))
+
+    def _in_store(self, work: Callable[[Intent], Awaitable[object]]) -> None:
+        self.clients.caller.run(lambda intent: work(intent.within(self.project.plait_project)))
+
+    def _leave(self, step: steps.Leave) -> None:
+        try:
+            with suppress(NotFound):
+                self._in_store(lambda to: to.applications.leave(step.application, step.host))
+        except StoreError as error:
+            problem = f"application {step.application!r} still has this host ({error})"
+            self.clients.caller.warn(f"{problem}: run this again later")
+
+    def _start(self, step: steps.Start) -> None:
+        flags = [] if step.deploys else ["--no-recreate"]
+        if not step.with_dependencies:
+            flags.append("--no-deps")
+        try:
+            self._up(step, "--detach", *flags)
+        except Invalid as error:
+            up = sorted(reading.read_running(self.project, self.clients))
+            down = [service for service in step.services if service not in up]
+            state = f"running here: {', '.join(up) or 'none'}; not running: {', '.join(down) or 'none'}"
+            raise Invalid(f"{error} ({state})", "see 'docker compose logs', and run this again") from None
+
+    def _up(self, step: steps.Start | steps.Recreate, *flags: str) -> None:
+        compose, folder = self.clients.compose, self.project.files.folder
+        # Containers name their files in a label, and a move back removes this file.
+        if folder.read().undo_starts is None:
+            compose = compose.with_options(f"--file={folder.override}")
+        scales = (f"--scale={service}={count}" for service, count in step.scales.items())
+        compose.run("up", *flags, *scales, *step.services)

@@ -1,0 +1,145 @@
+"""The steps of a move on a host with an agent, which swaps networks under running containers. Pure.
+
+Rule 1: all checks, pulls and builds come before the first container stops.
+Rule 2: the steps follow from the present state, so a repeated command finishes an interrupted one.
+Rule 3: the containers that leave are gone before a network joins another host's. Otherwise a second database
+would answer to the name of the first.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from plait.docker.adoption import changes
+from plait.docker.adoption.plan import Plan as NetworkPlan
+from plait.docker.compose import obstacles, steps
+from plait.docker.compose.decision import Decision, Request, decide, file_warnings
+from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.folder import Texts
+from plait.docker.compose.override import host_lines
+from plait.docker.compose.steps import Plan, Step
+from plait.model.docker import (
+    BRIDGE,
+    COMPOSE_HASH,
+    DRIVER,
+    NetworkDefinition,
+)
+
+_PULLS_ONCE = ("", "missing", "if_not_present", "never")
+
+
+class NetworkNeeds(NamedTuple):
+    """The networks that the agent is to provide, and a warning for each that stays as it is."""
+
+    defined: list[NetworkDefinition]
+    external: list[str]
+    warnings: list[str]
+
+
+def network_needs(project: Project) -> NetworkNeeds:
+    defined, external, warnings = [], [], []
+    for key, network in project.config.used_networks.items():
+        name = network.name
+        if network.external:
+            external.append(name)
+        elif not network.is_movable:
+            warnings.append(f"network {name!r} stays as it is, because it has another driver")
+        elif network.driver != DRIVER or project.driver(name) == BRIDGE or name in project.adopted:
+            defined.append(network.definition(project.config.name, key))
+    # An external bridge has other projects' containers, so it stays unless the project has no other network.
+    for name in [name for name in external if defined and project.driver(name) == BRIDGE]:
+        warnings.append(
+            f"the external network {name!r} stays a bridge: 'plait docker adopt {name}' adopts it"
+        )
+        external.remove(name)
+    return NetworkNeeds(defined, external, warnings)
+
+
+def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Plan:
+    """`networks`: the adoption's plan for the `network_needs`. Raises Invalid."""
+    decision = decide(project, cluster, networks, request)
+    lines = host_lines(project.config, decision.here, project.own)
+    texts = project.files.moved(project.config.name, lines, decision.in_header)
+    leaving = project.containers_of(decision.elsewhere)
+    joins = any(step.action == "join" for step in networks.steps)
+
+    planned = list(steps.fetch_images(project, decision.started))
+    if joins:
+        planned += steps.retire(leaving)
+    planned += map(steps.SwapNetwork, networks.steps)
+    planned += place(project, cluster, decision)
+    planned += steps.guard(project, placed_in=project.plait_project)
+    planned += steps.write(project, steps.WriteFiles(texts))
+    if not joins:
+        planned += steps.retire(leaving)
+    planned += steps.restore_policies(project, decision.touched)
+    if planned or not is_deployed(project, decision.started):
+        planned += start(project, decision, scales={})
+
+    is_new_split = decision.here != cluster.stored.services_of(cluster.host)
+    warnings = list(
+        file_warnings(project.files, texts, is_new_split=is_new_split, needs_file=bool(decision.elsewhere))
+    )
+    if not networks.has_host_uplink:
+        warnings.append("egress and published ports need an external network: 'plait host-uplink enable'")
+    return as_plan(decision, planned, texts, warnings)
+
+
+def as_plan(decision: Decision, planned: Sequence[Step], texts: Texts, warnings: Iterable[str]) -> Plan:
+    return Plan(
+        steps=planned,
+        warnings=[*decision.warnings, *warnings],
+        here=sorted(decision.wanted),
+        elsewhere=sorted(decision.elsewhere),
+        placed=decision.placed,
+        override=texts.override,
+    )
+
+
+def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterator[Step]:
+    """A confined host writes no application, and a project whose name is too long has none."""
+    may_store = decision.placed.name == project.config.name and not cluster.confined
+    if may_store and decision.placed != cluster.stored:
+        yield steps.Place(decision.placement, sorted(decision.here))
+
+
+def start(project: Project, decision: Decision, *, scales: Mapping[str, int]) -> Iterator[Step]:
+    if not decision.started:
+        return
+    # An older Compose recreates a container later if --no-deps has hidden its dependencies. So that option is
+    # only for a first move that has stopped containers to spare.
+    spared = project.containers_of(decision.here - decision.started) if decision.is_first else []
+    with_dependencies = all(container.state.running for container in spared)
+    yield steps.Start(
+        sorted(decision.started), scales, deploys=not decision.is_first, with_dependencies=with_dependencies
+    )
+
+
+def is_deployed(project: Project, services: Iterable[str]) -> bool:
+    """Whether `docker compose up` would certainly change nothing. In any doubt, Compose decides."""
+    for key, network in project.config.used_networks.items():
+        present = project.networks.get(network.name)
+        if present is None or network.external or network.name in project.adopted:
+            continue
+        if not network.is_movable or changes.ignored_by(
+            present.definition, network.definition(project.config.name, key)
+        ):
+            return False
+    return all(_is_current(project, name) for name in services)
+
+
+def _is_current(project: Project, name: str) -> bool:
+    config, containers = project.config, project.containers_of([name])
+    service = config.services[name]
+    if name not in project.hashes or name not in project.images:
+        return False
+    if service.pull_policy not in _PULLS_ONCE or len(containers) != service.replicas:
+        return False
+    return all(
+        container.has_process
+        and container.state.is_healthy
+        and container.image == project.images[name].id
+        and container.labels.get(COMPOSE_HASH) == project.hashes[name]
+        and all(container.has_endpoint(config.networks[key].name) for key in service.networks)
+        and not any(obstacles.changed_variables(config, container))
+        for container in containers
+    )

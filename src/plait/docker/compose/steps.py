@@ -1,0 +1,236 @@
+"""The steps of a move, and the sequences of them that all planners use. Pure.
+
+A step's text is the line that the command prints. Each function yields only the steps that change something.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from plait.docker.adoption.plan import Step as NetworkStep
+from plait.docker.compose.facts import Project, is_retired, running, services_of
+from plait.docker.compose.folder import LINK, Texts
+from plait.docker.compose.placing import Placement
+from plait.model.applications import Application
+from plait.model.checks import Invalid
+from plait.model.docker import (
+    OVERRIDE_FILE,
+    MovedProject,
+)
+from plait.net.docker.containers import Container
+
+
+@dataclass(frozen=True, slots=True)
+class FetchImage:
+    verb: Literal["build", "pull"]
+    service: str
+
+    def __str__(self) -> str:
+        return f"{self.verb} the image of {self.service}"
+
+
+@dataclass(frozen=True, slots=True)
+class SwapNetwork:
+    """The agent adopts, joins, creates, changes or restores a network."""
+
+    swap: NetworkStep
+
+    def __str__(self) -> str:
+        return f"{self.swap.action} network {self.swap.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveNetworks:
+    """Compose creates them again, with the other driver."""
+
+    names: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"replace the networks {', '.join(self.names)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Store this host's services in the application."""
+
+    placement: Placement
+    services: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"place {', '.join(self.services) or 'no service'} on {self.placement.host}"
+
+
+@dataclass(frozen=True, slots=True)
+class Leave:
+    application: str
+    host: str
+
+    def __str__(self) -> str:
+        return f"take this host out of application {self.application}"
+
+
+@dataclass(frozen=True, slots=True)
+class Guard:
+    """Tell the agent whether to refuse the services of other hosts, even on a bridge."""
+
+    moved: MovedProject
+
+    def __str__(self) -> str:
+        return f"{'guard' if self.moved.placed_in else 'release'} project {self.moved.project}"
+
+
+@dataclass(frozen=True, slots=True)
+class KeepUsersText:
+    """The user has written an override file through Plait's link."""
+
+    def __str__(self) -> str:
+        return f"move your text from {OVERRIDE_FILE} to {LINK}"
+
+
+@dataclass(frozen=True, slots=True)
+class WriteFiles:
+    texts: Texts
+    verb: Literal["write", "reset", "remove"] = "write"
+
+    def __str__(self) -> str:
+        return f"{self.verb} {OVERRIDE_FILE}"
+
+
+@dataclass(frozen=True, slots=True)
+class Stop:
+    services: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"stop {', '.join(self.services)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Remove:
+    """Remove stopped containers, but not their volumes."""
+
+    containers: Sequence[Container]
+
+    def __str__(self) -> str:
+        return f"remove {', '.join(container.name for container in self.containers)}"
+
+
+@dataclass(frozen=True, slots=True)
+class SetRestart:
+    container: Container
+    policy: str
+
+    def __str__(self) -> str:
+        return f"set the restart policy of {self.container.name} to {self.policy!r}"
+
+
+@dataclass(frozen=True, slots=True)
+class Recreate:
+    """Compose gives the new containers the anonymous volumes, which `down` would lose."""
+
+    services: Sequence[str]
+    scales: Mapping[str, int]
+
+    def __str__(self) -> str:
+        return f"recreate {', '.join(self.services)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """`docker compose up`. If it `deploys`, Compose recreates the containers whose settings have changed."""
+
+    services: Sequence[str]
+    scales: Mapping[str, int]
+    deploys: bool
+    with_dependencies: bool
+
+    def __str__(self) -> str:
+        return f"start {', '.join(self.services)}"
+
+
+Step = (
+    FetchImage
+    | SwapNetwork
+    | RemoveNetworks
+    | Place
+    | Leave
+    | Guard
+    | KeepUsersText
+    | WriteFiles
+    | Stop
+    | Remove
+    | SetRestart
+    | Recreate
+    | Start
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    steps: Sequence[Step]
+    warnings: Sequence[str] = ()
+    here: Sequence[str] = ()
+    """The services that this host is to run, without those of inactive profiles."""
+    elsewhere: Sequence[str] = ()
+    placed: Application | None = None
+    override: str = ""
+    """The override file afterwards."""
+    failure: Invalid | None = None
+    """The command's error, after steps that only remove leftovers."""
+
+
+def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:
+    for name in sorted(services):
+        if name not in project.images:
+            yield FetchImage("build" if project.config.services[name].build else "pull", name)
+
+
+def guard(project: Project, *, placed_in: str) -> Iterator[Step]:
+    """`placed_in`: the project in Plait; "" ends the guard."""
+    if project.agent is None:
+        return
+    moved = MovedProject(project.config.name, str(project.files.folder.path), (), placed_in)
+    noted = project.agent.moved
+    if noted is None or noted.get(moved.project) != (moved if placed_in else None):
+        yield Guard(moved)
+
+
+def write(project: Project, step: WriteFiles) -> Iterator[Step]:
+    if project.files.has_users_text:
+        yield KeepUsersText()
+    if not project.files.has(step.texts):
+        yield step
+
+
+def stop(containers: Iterable[Container]) -> Iterator[Step]:
+    if services := services_of(running(containers)):
+        yield Stop(services)
+
+
+def retire(containers: Sequence[Container]) -> Iterator[Step]:
+    """Take containers from this host. One with anonymous volumes stays, and does not start at a boot."""
+    yield from stop(containers)
+    for container in containers:
+        if container.has_anonymous_volumes and container.restarts:
+            yield SetRestart(container, "no")
+    if removed := [container for container in containers if not container.has_anonymous_volumes]:
+        yield Remove(removed)
+
+
+def restore_policies(project: Project, services: Collection[str]) -> Iterator[Step]:
+    """Undo `retire` for the containers that have stayed."""
+    for container in project.containers_of(services):
+        policy = project.config.services[container.origin.service].restart
+        if is_retired(container) and policy not in ("", "no"):
+            yield SetRestart(container, policy)
+
+
+def recreate(containers: Sequence[Container]) -> Iterator[Step]:
+    if containers:
+        yield Recreate(services_of(containers), scales(containers))
+
+
+def scales(containers: Iterable[Container]) -> dict[str, int]:
+    """Return the scales that keep these containers. A command may have set one, which the files lack."""
+    counts = Counter(container.origin.service for container in containers)
+    return {service: count for service, count in counts.items() if count > 1}

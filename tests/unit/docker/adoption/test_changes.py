@@ -1,0 +1,125 @@
+"""A move applies each change that a project's files make to a network, or refuses it."""
+
+import pytest
+from msgspec.structs import replace
+
+from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
+from plait.docker.adoption.planner import Planner
+from plait.docker.adoption.records import Adoption
+from plait.frontends.engines.options import HOST_BINDING
+from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
+from plait.model.entities import Network, Subnet
+from plait.net.docker.networks import PresentNetwork
+
+ID, MTU = "a" * 64, "com.docker.network.driver.mtu"
+FILES = NetworkDefinition(name="web", labels={COMPOSE_PROJECT: "shop"})
+BRIDGE = replace(FILES, pools=(AddressPool("172.18.0.0/16", "172.18.0.1"),))
+OF_ONE_HOST = [
+    {"options": {"plait.groups": "closed"}},
+    {"options": {"plait.listen": "127.0.0.1"}},
+    {"labels": FILES.labels | {"team": "a"}},
+    {"is_attachable": True},
+]
+OF_ADDRESSES = [
+    {"is_internal": True},
+    {"has_ipv6": True},
+    {"pools": (AddressPool("10.66.0.0/24"),)},
+    {"pools": (AddressPool("172.18.0.0/16", "172.18.0.9"),)},
+]
+OF_ALL_HOSTS = [*OF_ADDRESSES, {"options": {MTU: "1300"}}]
+
+
+def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, **facts):
+    """Return h1's plan for changed files."""
+    dockers = [
+        DockerNetwork(
+            host=host, id=ID if host == "h1" else "b" * 64, network="n", bridge=bridge, is_made=is_made
+        )
+        for host in adopted_on
+    ]
+    subnets = [
+        Subnet(id="s", name="s", network="n", prefix=p.prefix, gateway=p.gateway or None)
+        for p in bridge.pools
+    ]
+    network = ClusterNetwork(
+        Network(id="n", name="web", vni=1, is_internal=bridge.is_internal), subnets, dockers
+    )
+    present, adoptions = bridge, {}
+    if "h1" in adopted_on:
+        present = replace(bridge, driver="plait", options=bridge.options | {"plait.network": "web"})
+        adoptions["web"] = Adoption(bridge=bridge, wanted=present, network="n")
+    server = Server(host="h1", networks={"web": PresentNetwork(ID, present)}, adoptions=adoptions, **facts)
+    planner = Planner(server, Cluster({"n": network} if dockers else {}, {("default", "closed")}))
+    planner.provide("shop", {"web": replace(FILES, **change)})
+    return planner.plan
+
+
+@pytest.mark.parametrize("adopted_on", [(), ("h1",)])
+@pytest.mark.parametrize("change", OF_ONE_HOST + OF_ALL_HOSTS, ids=str)
+def test_a_change_is_applied_once_and_can_be_taken_back(change, adopted_on):
+    (step,) = plan(change, adopted_on=adopted_on).steps
+    bridge, wanted = step.adoption.bridge, step.adoption.wanted
+    assert replace(bridge, **change) == bridge
+    assert (wanted.is_internal, wanted.pools) == (bridge.is_internal, bridge.pools)
+    assert bridge.options.items() <= wanted.options.items()
+    assert plan(change, bridge=bridge).steps == []
+    assert len(plan({}, bridge=bridge).steps) == ("pools" not in change)
+
+
+@pytest.mark.parametrize("change", OF_ONE_HOST, ids=str)
+def test_a_change_of_one_host_keeps_the_shared_network(change):
+    (step,) = plan(change, adopted_on=("h1", "h2")).steps
+    assert (step.action, step.adoption.network, step.adoption.swap.outdated) == ("change", "n", ID)
+
+
+@pytest.mark.parametrize("others", [{"adopted_on": ("h1", "h2")}, {"is_made": False}])
+@pytest.mark.parametrize("change", OF_ALL_HOSTS, ids=str)
+def test_a_network_of_others_is_not_replaced(change, others):
+    (obstacle,) = plan(change, **others).obstacles
+    assert "but it is shared with" in str(obstacle)
+
+
+@pytest.mark.parametrize("change", OF_ADDRESSES, ids=str)
+def test_a_host_joins_no_network_that_contradicts_its_files(change):
+    assert "'web' in Plait differs" in str(plan(change, adopted_on=["h2"]).obstacles[0])
+
+
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        ({"options": {"plait.groups": "absent"}}, "no security group 'absent'"),
+        ({"options": {"plait.network": "other"}}, "it is default/web in Plait"),
+        ({"options": {"plait.grups": "closed"}}, "unknown network option"),
+        ({"pools": (AddressPool("10.66.0/24"),)}, "'10.66.0/24'"),
+    ],
+)
+def test_a_wrong_change_is_an_obstacle(change, says):
+    assert says in str(plan(change).obstacles[0])
+
+
+def test_a_replaced_network_gains_no_access_to_the_provider_s_metadata():
+    (step,) = plan({"pools": (AddressPool("10.66.0.0/24"),)}).steps
+    assert "plait.metadata" not in step.adoption.wanted.options
+
+
+def test_ports_stay_at_a_former_default_address_until_the_files_name_another():
+    bridge = replace(BRIDGE, options={HOST_BINDING: "127.0.0.1"})
+    kept = plan({}, bridge=bridge)
+    assert (kept.steps, "at 127.0.0.1" in kept.warnings[0]) == ([], True)
+    assert len(plan({"options": {HOST_BINDING: "0.0.0.0"}}, bridge=bridge).steps) == 1
+
+
+def test_the_daemon_s_defaults_and_other_spellings_are_no_change():
+    bridge = replace(BRIDGE, options={MTU: "1400", "com.docker.network.enable_ipv6": "false"})
+    defaults = NetworkDefinition(name="", options={MTU: "1400"})
+    for prefix in ("172.18.0.1/16", "0.0.0.0/16"):
+        result = plan({"pools": (AddressPool(prefix),)}, bridge=bridge, defaults=defaults)
+        assert (result.steps, result.obstacles) == ([], [])
+
+
+def test_another_project_s_network_and_another_host_s_option_stay_with_a_warning():
+    foreign = plan({"is_internal": True}, bridge=replace(BRIDGE, labels={COMPOSE_PROJECT: "blog"}))
+    shared = plan({}, bridge=replace(BRIDGE, **OF_ONE_HOST[0]), adopted_on=("h1", "h2"))
+    assert foreign.steps == shared.steps == []
+    assert "is not this project's" in foreign.warnings[0]
+    assert "keeps the option plait.groups" in shared.warnings[0]

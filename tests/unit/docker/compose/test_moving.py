@@ -1,0 +1,118 @@
+"""The parts around the planners: the choice of the Docker, the dry run, Compose's options, and the link."""
+
+import asyncio
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from plait.docker.adoption.records import HostState
+from plait.docker.compose import reading, steps
+from plait.docker.compose.executor import Executor
+from plait.docker.compose.folder import LINK, find_folder
+from plait.docker.compose.moving import Mover
+from plait.intent import Intent
+from plait.model.checks import Invalid
+from plait.net.http_server import HttpResponse
+from plait.net.unix_http import serving
+from plait.store.memory import MemoryStore
+
+# Docker's client with its Compose. It reaches the daemon whose bridge has the id BRIDGE, or none.
+DOCKER = r"""#!/bin/sh
+case "$*" in
+*dial-stdio)
+    [ "$BRIDGE" ] || exit 1
+    while read -r line && [ ${#line} -gt 1 ]; do :; done
+    printf 'HTTP/1.1 200 OK\r\n\r\n[{"Id": "%s", "Name": "bridge"}]' "$BRIDGE" ;;
+*version*) echo 2.40.0 ;;
+*json) echo '{"name": "shop"}' ;;
+*up*) echo "$DOCKER_HOST$DOCKER_CONTEXT $*" >called ;;
+esac
+"""
+
+
+@pytest.fixture
+async def read(tmp_path, monkeypatch):
+    """Reads a project on a host whose agent's Docker has the bridge `ours`."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    for variable in ("DOCKER_HOST", "DOCKER_CONTEXT", "BRIDGE"):
+        monkeypatch.delenv(variable, raising=False)
+    Path("docker").write_text(DOCKER)
+    Path("docker").chmod(0o755)
+    Path("compose.yaml").write_text("services: {}")
+
+    async def dockerd(target, _):
+        listed = [{"Id": "ours", "Name": "bridge"}] if target == "/networks" else []
+        return HttpResponse(200, json.dumps(listed).encode(), "application/json")
+
+    async def host_state(_):
+        return HostState("h1", "docker.sock", {}, moved={})
+
+    monkeypatch.setattr(reading, "host_state", host_state)
+    caller = SimpleNamespace(agent_socket="", wait=asyncio.run)
+    async with serving(Path("docker.sock"), dockerd):
+        yield lambda: asyncio.to_thread(reading.read_project, find_folder([], [], None, {}), caller)
+
+
+@pytest.mark.parametrize(
+    ("variables", "says"),
+    [
+        ({"DOCKER_HOST": "unix://h2.sock", "BRIDGE": "theirs"}, "DOCKER_HOST=unix://h2.sock"),
+        ({"DOCKER_CONTEXT": "silent"}, "DOCKER_CONTEXT=silent"),
+        ({"BRIDGE": "theirs"}, "current context"),
+    ],
+)
+async def test_a_docker_that_is_not_the_agent_s_is_refused(read, monkeypatch, variables, says):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    with pytest.raises(Invalid, match=f"{says} does not lead to the Docker of this host's agent"):
+        await read()
+
+
+@pytest.mark.parametrize(
+    ("step", "options"),
+    [
+        (steps.Start(["db"], {}, deploys=True, with_dependencies=True), "--detach"),
+        (steps.Start(["db"], {}, deploys=False, with_dependencies=False), "--detach --no-recreate --no-deps"),
+        (steps.Recreate(["db"], {"db": 2}), "--no-start --no-deps --force-recreate --scale=db=2"),
+    ],
+)
+async def test_compose_gets_the_agent_s_socket_and_the_override_file(read, monkeypatch, step, options):
+    monkeypatch.setenv("DOCKER_CONTEXT", "alias")
+    monkeypatch.setenv("BRIDGE", "ours")
+    Executor(*await read()).take(step)
+    called = Path("called").read_text()
+    assert called.startswith("unix://docker.sock compose ")
+    assert called.endswith(f"/compose.plait.yaml up {options} db\n")
+
+
+async def test_a_text_that_was_written_through_the_link_becomes_the_user_s_override_file(read):
+    async def write_files():
+        project, clients = await read()
+        planned = list(
+            steps.write(project, steps.WriteFiles(project.files.moved("shop", ["x-a: 1"], ["db"])))
+        )
+        for step in planned:
+            Executor(project, clients).take(step)
+        return planned
+
+    await write_files()
+    assert (Path(LINK).is_symlink(), await write_files()) == (True, [])
+    Path(LINK).write_text("# Mine")
+    await write_files()
+    assert (Path(LINK).is_symlink(), Path(LINK).read_text(), await write_files()) == (False, "# Mine", [])
+    assert Path(".env").read_text() == f" COMPOSE_FILE=compose.yaml:{LINK}:compose.plait.yaml\n"
+
+
+async def test_a_dry_run_prints_the_steps_of_a_run_and_takes_none(read):
+    project, _ = await read()
+    project.files.folder.write(project.files.moved("shop", [], []))
+    project, clients = await read()
+    clients.caller.run = lambda work: asyncio.run(work(Intent(MemoryStore())))
+    for is_dry in (True, False):
+        printed = []
+        await asyncio.to_thread(Mover(project, clients, printed.append, is_dry).move_back)
+        assert printed == ["reset compose.plait.yaml", "remove compose.plait.yaml"]
+        assert Path("compose.plait.yaml").exists() == is_dry

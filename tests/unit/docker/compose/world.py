@@ -1,0 +1,241 @@
+"""A model of hosts with Docker and Compose, on which the steps of real plans take effect.
+
+It fails where Docker would refuse a step, or where a step would lose an anonymous volume.
+"""
+
+from dataclasses import dataclass, field
+from itertools import count
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.docker.adoption.plan import Plan as NetworkPlan
+from plait.docker.adoption.plan import Step as NetworkStep
+from plait.docker.adoption.records import Adoption, HostState
+from plait.docker.compose import agentless, planner, steps, undoing
+from plait.docker.compose.client import Config
+from plait.docker.compose.decision import Request
+from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.folder import FolderState, ProjectFolder, Texts
+from plait.docker.compose.override import Resolver
+from plait.docker.compose.placing import Choice
+from plait.model.applications import Application
+from plait.model.docker import COMPOSE_HASH
+from plait.net.docker.containers import Container
+from plait.net.docker.networks import PresentNetwork
+from plait.net.docker.objects import Image
+
+NETWORK = "shop_default"
+ANONYMOUS, NAMED = {"volumes": [{"type": "volume"}]}, {"volumes": [{"type": "volume", "source": "data"}]}
+BLANK = Application(id="a", name="shop")
+_FOLDER = ProjectFolder(Path("/shop"), (Path("/shop/compose.yaml"),), (), None, ":", False, False, False)
+_NUMBERS = count()
+
+
+def config_of(**services: dict) -> Config:
+    usual = {"restart": "always", "networks": {"default": None}}
+    filled = {name: usual | settings for name, settings in services.items()}
+    return msgspec.convert(
+        {"name": "shop", "services": filled, "networks": {"default": {"name": NETWORK}}}, Config
+    )
+
+
+@dataclass
+class Instance:
+    """A container. `volume`: its anonymous one. `network`: the id that it knows."""
+
+    service: str
+    number: int
+    volume: str
+    policy: str
+    status: str = "created"
+    network: str = ""
+    project: str = "shop"
+
+    @property
+    def name(self) -> str:
+        return f"{self.project}-{self.service}-{self.number}"
+
+    def inspected(self) -> Container:
+        origin = {"project": self.project, "service": self.service, "oneoff": "False"}
+        labels = {f"com.docker.compose.{key}": value for key, value in origin.items()}
+        state = {"Running": self.status == "running", "Status": self.status}
+        if self.status != "created":
+            state["StartedAt"] = "2027-01-01T00:00:00Z"
+        endpoint = {"NetworkID": self.network, "EndpointID": "e", "MacAddress": ""}
+        shown = {
+            "Id": self.name,
+            "Name": f"/{self.name}",
+            "Image": "image",
+            "State": state,
+            "Config": {"Labels": labels | {COMPOSE_HASH: "hash"}},
+            "HostConfig": {"RestartPolicy": {"Name": self.policy}},
+            "NetworkSettings": {"Networks": {NETWORK: endpoint} if self.network != "other" else {}},
+            "Mounts": [{"Name": self.volume}],
+        }
+        return msgspec.convert(shown, Container)
+
+
+class World:
+    def __init__(self, config: Config, *, without_agent=()) -> None:
+        self.config, self.stored = config, BLANK
+        self.hosts = {name: Host(self, name, name not in without_agent) for name in ("h1", "h2", "h3")}
+
+
+@dataclass
+class Host:
+    world: World
+    name: str
+    has_agent: bool
+    instances: list[Instance] = field(default_factory=list)
+    images: set[str] = field(default_factory=set)
+    moved: dict = field(default_factory=dict)
+    texts: Texts = field(default_factory=lambda: Texts("", ""))
+    driver: str = ""
+    network: str = ""
+
+    def running(self) -> list[str]:
+        return sorted(
+            each.service for each in self.of(self.world.config.services) if each.status == "running"
+        )
+
+    def of(self, services) -> list[Instance]:
+        return [each for each in self.instances if each.project == "shop" and each.service in services]
+
+    # -- facts and plans
+
+    def project(self) -> Project:
+        config = self.world.config
+        definition = replace(self._adoption().bridge, driver=self.driver)
+        adoptions = {NETWORK: self._adoption()} if self.driver == "plait" else {}
+        return Project(
+            config=config,
+            files=FolderState(
+                folder=_FOLDER, before=self.texts, unmoved=Texts("", ""), has_link=bool(self.texts.override)
+            ),
+            active=frozenset(name for name, service in config.services.items() if not service.profiles),
+            containers=[each.inspected() for each in self.instances],
+            networks={NETWORK: PresentNetwork(self.network, definition)} if self.driver else {},
+            images=dict.fromkeys(self.images, Image(id="image")),
+            hashes=dict.fromkeys(config.services, "hash"),
+            agent=HostState(self.name, "", adoptions, moved=self.moved) if self.has_agent else None,
+        )
+
+    def cluster(self) -> ClusterFacts:
+        runs_on = {}
+        for host in self._others_on_plait():
+            for service in set(host.running()):
+                runs_on.setdefault(service, []).append(host.name)
+        return ClusterFacts(host=self.name, stored=self.world.stored, runs_on=runs_on)
+
+    def plan(self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=()) -> steps.Plan:
+        request = Request(choice or (Choice.EXACTLY if named else Choice.AS_BEFORE), frozenset(named), starts)
+        project, cluster = project or self.project(), cluster or self.cluster()
+        if not self.has_agent:
+            return agentless.plan_move(project, cluster, Resolver("plait.internal"), request)
+        networks = NetworkPlan(networks={NETWORK: NETWORK}, obstacles=[*obstacles])
+        if self.driver != "plait":
+            networks.steps.append(
+                NetworkStep("join" if self._others_on_plait() else "adopt", self._adoption())
+            )
+        return planner.plan_move(project, cluster, networks, request)
+
+    def plan_undo(self, *, has_store=True, obstacles=()) -> steps.Plan:
+        networks = NetworkPlan(obstacles=[*obstacles])
+        if self.has_agent and self.driver == "plait":
+            networks.steps.append(NetworkStep("undo", self._adoption()))
+        return undoing.plan_undo(
+            self.project(), self.name, self.world.stored if has_store else None, networks
+        )
+
+    def move(self, *named, **more) -> list[str]:
+        return self.take(self.plan(*named, **more).steps)
+
+    def _others_on_plait(self) -> list["Host"]:
+        return [host for host in self.world.hosts.values() if host is not self and host.driver == "plait"]
+
+    def _adoption(self) -> Adoption:
+        bridge = self.world.config.networks["default"].definition("shop", "default")
+        return Adoption(bridge=bridge, wanted=bridge)
+
+    # -- effects
+
+    def up(self, *services: str, **scales: int) -> None:
+        """`docker compose up -d`, as the user types it."""
+        self.images.update(services)
+        self.take([steps.Start(services, scales, deploys=True, with_dependencies=True)])
+
+    def take(self, planned) -> list[str]:
+        for step in planned:
+            self._take(step)
+        return list(map(str, planned))
+
+    def _take(self, step: steps.Step) -> None:
+        world = self.world
+        match step:
+            case steps.FetchImage(_, service):
+                self.images.add(service)
+            case steps.SwapNetwork(swap):
+                self._create_network("bridge" if swap.action == "undo" else "plait")
+                for instance in self.of(world.config.services):
+                    instance.network = self.network
+            case steps.RemoveNetworks():
+                assert not self.running(), "Docker removes no network that has endpoints"
+                self.driver = self.network = ""
+            case steps.Place(placement):
+                world.stored = placement(world.stored)
+            case steps.Leave(_, host):
+                rest = world.stored.with_host(host, ())
+                world.stored = rest if rest.hosts else BLANK
+            case steps.Guard(moved):
+                self.moved = {moved.project: moved} if moved.placed_in else {}
+            case steps.WriteFiles(texts):
+                self.texts = texts
+            case _:
+                self._change_containers(step)
+
+    def _change_containers(self, step: steps.Step) -> None:
+        by_name = {each.name: each for each in self.instances}
+        match step:
+            case steps.Stop(services):
+                for instance in self.of(services):
+                    instance.status = "exited"
+            case steps.Remove(containers):
+                for container in containers:
+                    assert by_name[container.id].status != "running", "Docker removes no running container"
+                    self._remove(by_name[container.id])
+            case steps.SetRestart(container, policy):
+                by_name[container.id].policy = policy
+            case steps.Recreate():
+                for instance in self._scaled(step):
+                    instance.status, instance.network = "created", ""
+                    instance.policy = self.world.config.services[instance.service].restart
+            case steps.Start():
+                for instance in self._scaled(step):
+                    assert instance.network in ("", self.network), f"the network of {instance.name} is gone"
+                    instance.status, instance.network = "running", self.network
+            case _:
+                raise NotImplementedError(step)
+
+    def _scaled(self, step: steps.Start | steps.Recreate) -> list[Instance]:
+        if not self.driver:
+            self._create_network("plait" if "driver: plait" in self.texts.override else "bridge")
+        for name in step.services:
+            assert name in self.images, "an image is fetched only after containers have stopped"
+            service, present = self.world.config.services[name], self.of([name])
+            wanted = step.scales.get(name, service.replicas)
+            for surplus in present[wanted:]:
+                self._remove(surplus)
+            for number in range(len(present), wanted):
+                is_anonymous = any(not mount.source for mount in service.volumes)
+                volume = f"{next(_NUMBERS):064x}" if is_anonymous else ""
+                self.instances.append(Instance(name, number + 1, volume, service.restart))
+        return self.of(step.services)
+
+    def _remove(self, instance: Instance) -> None:
+        assert not instance.volume, f"the volume of {instance.name} is lost"
+        self.instances.remove(instance)
+
+    def _create_network(self, driver: str) -> None:
+        self.driver, self.network = driver, f"n{next(_NUMBERS)}"
