@@ -7,5 +7,5 @@ compose/     moves the services of a Compose project between hosts
 traefik/     gives Traefik the routes of all hosts
 legacy/      the parts that only projects of earlier versions need
 
-`frontends/engines` has the parts that podman shares.
+`net/docker` is the client of Docker's API, and `frontends/engines` has the parts that podman shares.
 """

@@ -9,51 +9,32 @@ Rule 4: `docker compose run` works on every host.
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
-from pathlib import PurePath
 from typing import NamedTuple
 
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
-from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
-from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.fault_kinds import SERVICE_MISPLACED
 from plait.model.faults import Fault
-from plait.net.docker.containers import Container, ListedContainer
+from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
 
-_LABEL = "com.docker.compose."
 _ANSWERS_WITHIN_S = 10.0
-
-
-class _Composed(NamedTuple):
-    """The origin of a container. `project` is "" unless `docker compose up` has created it."""
-
-    project: str
-    service: str
-    has_override: bool
-
-
-def _composed(labels: Mapping[str, str] | None) -> _Composed:
-    project, service, is_one_off, files = (
-        (labels or {}).get(_LABEL + suffix, "")
-        for suffix in ("project", "service", "oneoff", "project.config_files")
-    )
-    has_override = any(PurePath(file).name == OVERRIDE_FILE for file in files.split(","))
-    return _Composed(project if is_one_off == "False" else "", service, has_override)
 
 
 class _Refusal(NamedTuple):
@@ -105,7 +86,7 @@ class PlacementGuard:
         if (starting := await self._refused_at(docker, endpoint)) is None:
             return
         await self._site.own.refresh()
-        if refusal := self._refusal(origin := _composed(starting.labels), [docker.project]):
+        if refusal := self._refusal(origin := ComposeOrigin.of(starting.labels), [docker.project]):
             raise Invalid(
                 f"service {origin.project}/{origin.service} belongs to {refusal.hosts}, not to {self._host}",
                 "run 'plait docker move' in the project's folder, which starts only this host's services",
@@ -116,7 +97,7 @@ class PlacementGuard:
         if container is None:
             self._stopped.pop(id, None)
             return []
-        origin = _composed(container.labels)
+        origin = ComposeOrigin.of(container.labels)
         named = {"container": container.name, "workload": f"{origin.project}/{origin.service}"}
         if not container.state.running:
             refusal = self._refusal(origin, self._stopped.get(id, ()))
@@ -136,7 +117,7 @@ class PlacementGuard:
                 with suppress(HttpError):  # A relay passes no such request on.
                     await self._engine.stop(id)
             return [SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)]
-        if moved and origin.service in moved.services and not origin.has_override:
+        if moved and origin.service in moved.services and not take_over.has_override(origin):
             application = self._application(moved)
             if not (is_on_plait and application and origin.service in application.services_of(self._host)):
                 return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
@@ -146,9 +127,9 @@ class PlacementGuard:
         stored = self._records.find_all(Application, keys.placement.prefix())
         return next((a for a in stored if (a.project, a.name) == (moved.placed_in, moved.project)), None)
 
-    def _refusal(self, origin: _Composed, projects: Iterable[str]) -> _Refusal | None:
+    def _refusal(self, origin: ComposeOrigin, projects: Iterable[str]) -> _Refusal | None:
         moved = self._moved.get(origin.project)
-        if moved and not moved.placed_in and origin.has_override:
+        if moved and not moved.placed_in and take_over.has_override(origin):
             return None  # The application lacks this host until `_take_over` has run.
         refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
         return next(filter(None, refusals), None)
@@ -161,7 +142,7 @@ class PlacementGuard:
                     listed.name: listed
                     for listed in await self._engine.containers()
                     if listed.state not in ("running", "paused")
-                    and self._refusal(_composed(listed.labels), [docker.project])
+                    and self._refusal(ComposeOrigin.of(listed.labels), [docker.project])
                 }
                 if refused:
                     return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))
@@ -187,23 +168,14 @@ class PlacementGuard:
             self.on_change()
 
     async def _take_over(self, name: str) -> bool:
-        """Store this host's part of a project that an earlier version has moved.
-
-        The agent can't read users' folders, so the containers that the override file allowed show the part.
-        """
+        """Store this host's part of a project that an earlier version has moved."""
         if (moved := self._moved.get(name)) is None or moved.placed_in:
             return True
-        here, projects = set[str](), set[str]()
-        for listed in await self._engine.containers():
-            origin = _composed(listed.labels)
-            if origin.project == name and origin.has_override and "none" not in listed.networks:
-                here.add(origin.service)
-                projects.update(self._projects.get(each.network_id, "") for each in listed.networks.values())
-        project = min(projects - {""}, default=DEFAULT_PROJECT)
+        here, project = take_over.part_of(name, await self._engine.containers(), self._projects)
         ports = await container_ports(self._site.store, project)
         if not here or self._moved.get(name) != moved:
             return True  # The inspection of its next container repeats this step.
-        edit = partial(taken_over, moved=moved, host=self._host, here=here, ports=ports)
+        edit = partial(take_over.taken_over, moved=moved, host=self._host, here=here, ports=ports)
         try:
             await self._site.transact(project, lambda intent: intent.applications.change(name, edit))
         except IntentError:
@@ -213,17 +185,3 @@ class PlacementGuard:
         if self._moved.get(name) == moved:
             self.put(replace(moved, placed_in=project))
         return True
-
-
-def taken_over(
-    before: Application, moved: MovedProject, host: str, here: Collection[str], ports: Iterable[Port]
-) -> Application:
-    """Return an application with a host's services. The others are placed where they run, if they are new."""
-    running, names = running_ports(before, ports), {*moved.services, *here}
-    new = (
-        ApplicationService(name=name, hosts=tuple(hosts), mode=Mode.SERVER if hosts else Mode.OPTIONAL)
-        for name in names
-        for hosts in [hosts_of(running.get(name, ()))]
-    )
-    known = before.with_services((*new, *before.services))
-    return known.with_host(host, here, is_default=names == {*here})
