@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import TypedDict
 
 from plait.intent import Intent
-from plait.intent.cluster.applications import container_ports
+from plait.intent.cluster.applications import container_ports, down_hosts
 from plait.model.applications import Application, ApplicationService, hosts_of, running_ports
 from plait.model.entities import Port
 
@@ -47,6 +47,8 @@ def placement_rows(application: Application, ports: Iterable[Port]) -> list[Plac
 
 async def application_rows(intent: Intent, applications: Sequence[Application]) -> list[ApplicationRow]:
     ports = await container_ports(intent.store, intent.project) if applications else []
+    down = await down_hosts(intent.store) if ports else set()
+    ports = [port for port in ports if port.host not in down]
     return [
         {
             "name": application.name,

@@ -33,7 +33,7 @@ from plait.manifest.plan.expectations import is_expectation
 from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, orders, regrouping_order
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
 from plait.manifest.plan.verdicts import ProjectJudge
-from plait.manifest.plan.warnings import other_ports
+from plait.manifest.plan.warnings import of_placements, other_ports
 from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
@@ -174,6 +174,7 @@ class Applier:
         self.check(plan.report)
         # This follows the check, because `--strict` has to accept the files that a release accepted.
         plan.report["warnings"] += other_ports(self.statements, plan.before)
+        plan.report["warnings"] += await of_placements(self.statements, self.intent)
         if any(map(is_expectation, self.statements)):
             judge = ProjectJudge(plan.after())
             plan.report["expectations"] = list(expectations.checked(self.statements, judge))
@@ -355,6 +356,7 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
 def _hosts(thing: ManifestObject) -> Iterator[str]:
     yield from filter(None, (getattr(thing, "host", None), *getattr(thing, "via_hosts", ())))
     yield from getattr(thing, "hosts", ())
+    yield from getattr(thing, "default_hosts", ())
 
 
 def _is_foreign(thing: ManifestObject) -> bool:

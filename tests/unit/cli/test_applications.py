@@ -16,7 +16,7 @@ from plait.model.containers import ContainerIndex, listed_name
 from plait.model.entities import Health, Port
 from plait.model.fault_kinds import SERVICE_RESTARTS
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore
 
 from .conftest import Cli
@@ -109,6 +109,21 @@ def test_a_wrong_name_changes_nothing(refused) -> None:
     refused("application", "place", "shoq", "db", "h1", says="no application 'shoq'")
     refused("application", "forget", "shop", "bd", says="has no service 'bd'")
     refused("application", "create", "shop", says="already")
+
+
+def test_a_manifest_warns_as_the_command_does(plait: Cli, tmp_path: Path) -> None:
+    (file := tmp_path / "moved.yaml").write_text(
+        "applications: {shop: {default-hosts: H1, placement: {db: h9}}}"
+    )
+    assert plait("validate", "-f", str(file)).err == ""
+    answer = plait("apply", "-f", str(file), "--strict")  # A release has accepted that.
+    for warning in ("host 'H1' is not known", "host 'h9' is not known", "'db' can't start on h1 any more"):
+        assert (answer.code, warning in answer.err) == (0, True)
+
+
+def test_a_service_of_a_dead_host_runs_nowhere_as_in_the_status(plait: Cli) -> None:
+    plait.put(Delete(keys.host("h2")))
+    assert (problems(plait), placement(plait)["worker"]) == (["service 'worker' runs nowhere"], (["h2"], []))
 
 
 def test_hosts_that_deploy_at_once_keep_each_other_s_services() -> None:

@@ -1,9 +1,11 @@
 """The applications of a project. Each change is a function of the stored record, so hosts can deploy at once.
 
-Hosts are not checked: a service stays with a deleted host, which has its data, until an operator places it.
+A host need not exist: an export applies before its hosts do, and a service stays with a deleted host, which
+has its data. Commands, the API and manifests get the doubts about a placement from `review`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,6 +20,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import NotFound
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
 from plait.model.applications import Application, ApplicationService, Mode
 from plait.model.entities import Network, Port
@@ -38,6 +41,11 @@ async def container_ports(store: Reader, project: str) -> list[Port]:
 async def down_hosts(store: Reader) -> set[str]:
     """Return the hosts whose containers don't run, though the store still has their ports."""
     return {state.host.name for state in await host_states(store) if state.is_down}
+
+
+class PlacementReview(NamedTuple):
+    unknown_hosts: list[NotFound]
+    warnings: list[str]
 
 
 class Applications(NamedObjects[Application]):
@@ -82,6 +90,22 @@ class Applications(NamedObjects[Application]):
     async def set(self, ref: str, *, default_hosts: Iterable[str]) -> Application:
         """Replace the hosts of new services. Raises NotFound, Invalid."""
         return await self._update(ref, {"default_hosts": tuple(sorted({*default_hosts}))})
+
+    async def review(self, name: str, service: str | None, hosts: Collection[str]) -> PlacementReview:
+        """Check the new hosts of a service, or else the default hosts. Changes nothing. Raises Invalid."""
+        review = PlacementReview([], [])
+        for host in hosts:
+            try:
+                await known_hosts(self.store, [host])
+            except NotFound as error:
+                review.unknown_hosts.append(error)
+        stored = await self.named(name)
+        former = stored.service_named(service) if stored and service else None
+        if former and hosts and (left := ", ".join(sorted({*former.hosts} - {*hosts}))):
+            review.warnings.append(
+                f"service {service!r} can't start on {left} any more, and its volumes stay there"
+            )
+        return review
 
     async def place(
         self, ref: str, service: str, hosts: Iterable[str], *, mode: Mode | None = None

@@ -4,8 +4,10 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 
+from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup.containers import other_ports_text
+from plait.manifest.kinds.applications import ApplicationObject, PlacementObject
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import Entities, ObjectIndex, ObjectKey
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, RuleObject
@@ -60,6 +62,21 @@ def other_ports(statements: Sequence[Statement | BlankKey], project: Entities) -
         ports = [port.name for port in running.ports(name)]
         if len(ports) > 1 and ports[0] == name and name not in project.names(Group).values():
             yield f"{place}: {other_ports_text(name, ports[1:])}"
+
+
+async def of_placements(statements: Sequence[Statement | BlankKey], intent: Intent) -> list[str]:
+    """Return a warning for each unknown host of an application, and for each service that leaves a host."""
+    found: list[str] = []
+    for statement in statements:
+        match statement:
+            case Statement(object=PlacementObject(owner=name, name=service, hosts=hosts)) if hosts:
+                review = await intent.applications.review(name, service, hosts)
+            case Statement(object=ApplicationObject(name=name, default_hosts=hosts)) if hosts:
+                review = await intent.applications.review(name, None, hosts)
+            case _:
+                continue
+        found += (f"{statement.place}: {doubt}" for doubt in (*review.unknown_hosts, *review.warnings))
+    return found
 
 
 def _never_decides(rule: RuleObject, winners: Collection[RuleObject]) -> str:

@@ -3,7 +3,6 @@
 import click
 
 from plait.fields.applications import ApplicationRow, application_rows
-from plait.intent.lookup.known_hosts import known_hosts
 from plait.model.applications import Application, Mode
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection
@@ -63,10 +62,12 @@ async def place(
     """
     applications = context.intent.applications
     before = await applications.get(application)
-    await known_hosts(context.store, hosts)
+    review = await applications.review(before.name, service, hosts)
+    if review.unknown_hosts:
+        raise review.unknown_hosts[0]
     placed = await applications.place(before.name, service, hosts, mode=Mode(mode) if mode else None)
-    if (former := before.service_named(service)) and (left := ", ".join(sorted({*former.hosts} - {*hosts}))):
-        context.warn(f"service {service!r} can't start on {left} any more, and its volumes stay there")
+    for warning in review.warnings:
+        context.warn(warning)
     return await APPLICATIONS.named(context, placed)
 
 
