@@ -6,6 +6,8 @@ job=migrate # It runs first, on every host. If it fails, no service is replaced.
 kept=shop-migrate # The job's container, which stays after a failure.
 rolling="api" # These have a health check, the label plait.service or plait.http, and no published port.
 
+as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n -E "$@"; fi; } # -E keeps the variables of the files.
+
 health() { docker inspect -f '{{.State.Status}} {{.RestartCount}} {{.State.Health.Status}}' "$1"; }
 
 roll() { # Start a new container of service $1 beside the old ones, and stop those once it is healthy.
@@ -22,7 +24,7 @@ roll() { # Start a new container of service $1 beside the old ones, and stop tho
     echo "$old" | xargs -r docker stop | xargs -r docker rm
 }
 
-plait docker move --no-start
+as_root "$(command -v plait)" docker move --no-start
 services=$(docker compose config --services) # From here on, Compose knows only this host's.
 echo "$services" | xargs docker compose build "$job"
 

@@ -1,8 +1,11 @@
 """`plait docker move`, with Dockers whose daemon.json does not have Plait's resolver."""
 
 import json
+import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from tests.lab.host_uplink.edge import rules
@@ -131,6 +134,31 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
     check_out(3, "DROP TABLE absent")
     assert deploy(1) == second
     assert 'table "absent" does not exist' in h2.run("docker", "logs", "shop-migrate")
+
+
+def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders):
+    engine, page = folders[0].engine, (EXAMPLE.parents[1] / "docs/how-to/deploy.md").read_text()
+    (line,) = re.findall(r"^ci (ALL=.*)/usr/bin/plait$", page, re.MULTILINE)
+    api = f"{SERVER}, hostname: '${{VERSION:?}}', healthcheck: {{test: [CMD, sleep, '0'], interval: 3s}}"
+    job = "image: lab, command: [sleep, '0'], profiles: [jobs]"
+    with TemporaryDirectory() as home:
+        h1 = Folder(engine, Path(home, "shop"))
+        h1.write({"compose.yaml": f"services: {{api: {{{api}}}, migrate: {{{job}}}}}"})
+        shutil.copy(EXAMPLE / "deploy.sh", h1.path)
+        h1.run("sh", "-ec", "touch ../docker.sock; chown -hR nobody ..; mkdir ../sudoers")
+        # The mounts are in the command's own namespace. The user can't enter the lab's folder.
+        script = f"""mount --bind ../sudoers /etc/sudoers.d; mount --bind {engine.socket} ../docker.sock
+            setpriv --reuid=nobody --regid=nogroup --groups={engine.socket.stat().st_gid} sh deploy.sh"""
+        deploy, variables = (
+            ("unshare", "-m", "sh", "-ec", script),
+            {"DOCKER_HOST": f"unix://{home}/docker.sock"},
+        )
+        assert "a password is required" in h1.run(*deploy, code=1, **variables)
+        Path(home, "sudoers/plait").write_text(f"nobody {line}{plait_command()}\n")
+        for version in ("v1", "v2"):
+            h1.run(*deploy, VERSION=version, **variables)
+            assert engine.docker("exec", engine.docker("ps", "-q"), "hostname") == version
+        assert (h1.drivers(), (h1.path / "compose.plait.yaml").owner()) == ({"plait"}, "nobody")
 
 
 def test_the_first_move_changes_no_container_and_the_next_one_deploys(notes):
@@ -337,7 +365,8 @@ def test_a_move_applies_the_changed_network_of_the_files(servers, folders):
         return h1.engine.docker("exec", "notes-web-1", "sh", "-c", command)
 
     def reaches_db():
-        return "it works" in on_web("timeout 3 wget -qO- http://db/; true")
+        print(answer := on_web("busybox timeout 10 wget -qO- http://db/ 2>&1; true"))
+        return "it works" in answer
 
     define("")
     h1.compose("up", "-d")
