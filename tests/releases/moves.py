@@ -32,6 +32,7 @@ LINES = (
 """The host and the arguments of each move."""
 
 _TIMEOUT_S = 180
+_WRONG_USAGE = 2
 
 
 def play(lines: Iterable[str], scratch: Path) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -76,3 +77,22 @@ def recorded(release: str) -> dict[str, dict[str, Any]]:
     """Return all that `play` has yielded for a release."""
     lines = (Path(__file__).parent / release / "moves.jsonl").read_text().splitlines()
     return dict(map(json.loads, lines))
+
+
+def expected() -> dict[str, dict[str, dict[str, Any]]]:
+    """Return the recordings by release, without the values in which the other release holds.
+
+    docs/reference/upgrade-steps.md lists these disagreements.
+    """
+    first, second = recorded("b61fbb31"), recorded("d9f6a7ed")
+    # The first release has neither --add nor --remove, and its moves recreate containers.
+    first = {line: result for line, result in first.items() if result["code"] != _WRONG_USAGE}
+    for line, result in first.items():
+        if set(result["untouched"]) < set(second[line]["untouched"]):
+            del result["untouched"]
+    # The second one leaves the services without a host out of `elsewhere`.
+    for result in second.values():
+        if isinstance(answer := result["answer"], dict) and answer["driver"] == "plait":
+            unplaced = [service["service"] for service in answer["services"] if not service["belongs_to"]]
+            answer["elsewhere"] = sorted(answer["elsewhere"] + unplaced)
+    return {"b61fbb31": first, "d9f6a7ed": second}

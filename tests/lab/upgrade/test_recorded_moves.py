@@ -1,9 +1,10 @@
-"""Real moves and their undo give the answers of a release, and leave the hosts as it did."""
+"""Real moves and their undo give the answers of both releases, and leave the hosts as these did."""
 
 from tests.releases import moves
 from tests.releases.answers import changes
 
 
-def test_a_project_is_split_and_moved_back_as_by_the_last_release(tmp_path):
-    recorded = moves.recorded("d9f6a7ed")
-    assert list(changes(recorded, dict(moves.play(recorded, tmp_path)), "")) == []
+def test_a_project_is_split_and_moved_back_as_by_the_releases(tmp_path):
+    played = dict(moves.play(moves.LINES, tmp_path))
+    for release, expected in moves.expected().items():
+        assert list(changes(expected, played, release)) == []
