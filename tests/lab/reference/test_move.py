@@ -354,7 +354,7 @@ def test_a_move_with_another_host_s_docker_is_refused(notes, folders):
 
 def test_a_move_applies_the_changed_network_of_the_files(servers, folders):
     h1, h2 = folders
-    servers.plait("group", "create", "closed")
+    servers.plait("group", "create", "closed", "--isolated")
 
     def define(network):
         for folder in folders:

@@ -115,10 +115,10 @@ def test_a_manifest_warns_as_the_command_does(plait: Cli, tmp_path: Path) -> Non
     (file := tmp_path / "moved.yaml").write_text(
         "applications: {shop: {default-hosts: H1, placement: {db: h9}}}"
     )
-    assert plait("validate", "-f", str(file)).err == ""
+    assert "warning" not in plait.ok("validate", "-f", str(file)).out
     answer = plait("apply", "-f", str(file), "--strict")  # A release has accepted that.
     for warning in ("host 'H1' is not known", "host 'h9' is not known", "'db' can't start on h1 any more"):
-        assert (answer.code, warning in answer.err) == (0, True)
+        assert (answer.code, warning in answer.out) == (0, True)
 
 
 def test_a_service_of_a_dead_host_runs_nowhere_as_in_the_status(plait: Cli) -> None:

@@ -358,3 +358,17 @@ async def test_an_outdated_network_is_replaced_though_it_resembles_the_wanted_on
     former, id, before = (await records(server))["shop"], server.docker.networks["shop"], members(server)
     await server.call("adopt", replace(former, swap=Swap(former=former, outdated=id)))
     assert (server.docker.networks["shop"] != id, members(server)) == (True, before)
+
+
+@on_server
+async def test_the_containers_of_a_changed_network_get_its_groups_and_lose_them(server: Server):
+    await shop(server)
+    await server.call("adopt", adoption())
+    closed = await server.intent.groups.create("closed")
+    for given, groups in (({"plait.groups": "closed"}, (closed.id,)), ({}, ())):
+        former = (await records(server))["shop"]
+        wanted = replace(former.wanted, options={"plait.network": "shop", **given})
+        swap = Swap(former=former, outdated=server.docker.networks["shop"])
+        await server.call("adopt", replace(former, wanted=wanted, swap=swap))
+        await server.settle()
+        assert [port.groups for port in await server.intent.ports.list()] == [groups]
