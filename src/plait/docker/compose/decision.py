@@ -95,6 +95,10 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     if is_first and project.running & here:
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
         started.difference_update(services_of(c for c in project.own if c.has_run or not c.state.error))
+    warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
+    if behind := " ".join(services_of(project.in_renamed_networks(wanted - started))):
+        command = f"docker compose up -d --force-recreate {behind}"
+        warnings.append(f"containers stay in a network that the files have renamed: run '{command}'")
     return Decision(
         placement=placement,
         placed=placed,
@@ -103,7 +107,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         wanted=wanted,
         started=started,
         is_first=is_first,
-        warnings=[*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)],
+        warnings=warnings,
     )
 
 

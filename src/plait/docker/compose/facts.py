@@ -77,6 +77,19 @@ class Project:
         present = self.networks.get(network.name)
         return network.driver_opts | (present.definition.options if present else {})
 
+    def in_renamed_networks(self, services: Collection[str]) -> list[Container]:
+        """Return the containers in a network whose `name` has changed. An older Compose leaves them there."""
+        keys = {
+            name: n.definition.labels.get("com.docker.compose.network") for name, n in self.networks.items()
+        }
+        behind = []
+        for container in self.containers_of(services):
+            wanted = self.config.services[container.origin.service].networks
+            missing = {key for key in wanted if self.config.networks[key].name not in container.networks}
+            if missing.intersection(map(keys.get, container.networks)):
+                behind.append(container)
+        return behind
+
     def stranded(self, services: Collection[str]) -> list[Container]:
         """Return the stopped containers, if one can't start because its network was removed.
 

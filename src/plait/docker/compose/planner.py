@@ -13,7 +13,7 @@ from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import obstacles, steps
 from plait.docker.compose.decision import Decision, Request, decide, file_warnings
-from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.docker.compose.folder import Texts
 from plait.docker.compose.override import host_lines
 from plait.docker.compose.steps import Plan, Step
@@ -105,6 +105,8 @@ def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterat
 def start(project: Project, decision: Decision, *, scales: Mapping[str, int]) -> Iterator[Step]:
     if not decision.started:
         return
+    renamed = services_of(project.in_renamed_networks(decision.started))
+    yield from steps.recreate(project.containers_of(renamed))
     # An older Compose recreates a container later if --no-deps has hidden its dependencies. So that option is
     # only for a first move that has stopped containers to spare.
     spared = project.containers_of(decision.here - decision.started) if decision.is_first else []

@@ -102,6 +102,14 @@ def test_a_later_move_deploys_unless_nothing_has_changed(change):
     assert h1.move(project=replace(h1.project(), **change)) == ["start db"]
 
 
+def test_the_containers_of_a_renamed_network_are_recreated_or_named():
+    h1, _ = split()
+    project = h1.project()
+    project.config.networks["default"] = Network("renamed")
+    assert list(map(str, h1.plan(project=project).steps[-2:])) == ["recreate db", "start db"]
+    assert "--force-recreate db" in h1.plan(project=project, starts=False).warnings[-1]
+
+
 def test_a_new_host_starts_no_copy_that_nobody_has_named():
     h1, h2 = shop()
     h1.move("db")
