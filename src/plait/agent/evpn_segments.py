@@ -54,7 +54,7 @@ def _open_by_derived_target(view: View, segments: Mapping[str, Segment]) -> list
         for network in view.all(Network)
         if segments[network.id].derives and not network.import_targets and network.physical is None
     ]
-    return [fault_kinds.DERIVED_TARGET(networks=some("network", sorted(names)))] if names else []
+    return [fault_kinds.DERIVED_TARGET(networks=some("network", names, shown=12))] if names else []
 
 
 def network_segments(

@@ -76,7 +76,7 @@ def test_a_quiet_machine_is_reached_and_the_status_names_the_derived_target(fabr
     fabric.rack.plug(quiet, fabric.vni)
     assert_talk(fabric.web, quiet)
     quiet.delete()
-    assert "racks can join 1 network (blue)" in plait(fabric.lab, "status")[1]
+    assert "racks can join 1 network (blue)" in plait(fabric.lab, "status -o json")[1]
 
 
 def assert_explained(sender: Endpoint, racked: Endpoint, vtep: str) -> None:
