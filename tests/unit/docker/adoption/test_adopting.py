@@ -22,11 +22,15 @@ from tests.unit.docker.adoption.test_planner import bridge, planner
 from plait.docker.adoption import adopting
 from plait.docker.adoption.facts import Cluster, Kernel, Selection
 from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.records import Swap
+from plait.frontends.engines import options
 from plait.model.codec import encode
+from plait.model.docker import AddressPool
 from plait.model.entities import Port
 from plait.model.grants import Confinement
 from plait.net.firewall.listing import Table
 from plait.net.inventory import Inventory
+from plait.net.links import Reached
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -159,3 +163,57 @@ def test_a_rule_for_an_interface_is_an_obstacle_if_a_lower_name_is_free():
     assert "would miss its new interface" in obstacle(
         checked(server(container(), version=28), inside=namespace)
     )
+
+
+def test_an_unfinished_or_lost_adoption_is_repeated_in_its_own_network():
+    record = adopted().adoptions["web"]
+    for swap, networks in ((Swap(), [record.wanted]), (None, [WEB]), (None, [])):
+        here = server(networks=networks, adoptions={"web": replace(record, swap=swap)})
+        (step,) = planned(here, cluster_with_web(host="h2")).steps
+        assert (step.adoption.network, step.adoption.is_made) == ("n", False)
+        assert step.adoption.swap.keeps_addresses
+
+
+@pytest.mark.parametrize(("network", "marks"), [("n", []), ("separate", [False])])
+def test_a_join_replaces_only_a_separate_network_and_does_not_mark_the_joined_one_for_removal(network, marks):
+    record = replace(adopted().adoptions["web"], network=network, is_made=True)
+    planning = Planner(server(networks=[record.wanted], adoptions={"web": record}), cluster_with_web())
+    planning.join("h1", Selection())
+    assert [step.adoption.is_made for step in planning.plan.steps] == marks
+
+
+def test_a_bridge_may_not_overlap_a_route_after_a_join():
+    routes = [Reached("10.9.0.0/24", "eth2", True), Reached("172.18.5.0/24", "eth1", True)]
+    planning = planner([bridge("web", "172.19.0.0/16")], [WEB], routes=routes)
+    planning.join("h1", Selection())
+    assert "by eth1" in obstacle(planning.plan)
+
+
+def test_a_dns_server_at_a_chosen_gateway_is_an_obstacle():
+    network = replace(WEB, pools=(AddressPool("172.18.0.0/16", "172.18.0.254"),))
+    assert "the DNS server" in obstacle(planned(server(container(Dns=["172.18.0.254"]), networks=[network])))
+
+
+def test_ports_stay_on_loopback_without_dockers_proxy():
+    local = replace(WEB, options={options.HOST_BINDING: "127.0.0.1"})
+    (step,) = planned(server(networks=[local], has_proxy=False)).steps
+    assert options.read(step.adoption.wanted.options).listen == "127.0.0.1"
+
+
+@pytest.mark.parametrize("docker_gateway", [False, True])
+def test_an_internal_network_gets_neither_a_gateway_nor_the_metadata_service(docker_gateway):
+    here = server(networks=[replace(WEB, is_internal=True)])
+    (step,) = planned(here, Cluster(has_host_uplink=True), docker_gateway=docker_gateway).steps
+    assert step.adoption.wanted.options == {"plait.network": "web"}
+
+
+def test_a_new_network_gets_neither_the_metadata_service_nor_ipv6_unasked():
+    planning = Planner(server(networks=()), Cluster(has_host_uplink=True))
+    planning.provide("shop", {"web": WEB})
+    wanted = planning.plan.steps[0].adoption.wanted
+    assert (wanted.options, wanted.prefixes) == ({"plait.network": "web"}, WEB.prefixes)
+
+
+def test_a_failed_renumbering_returns_to_the_adopted_network_with_its_bridge():
+    (step,) = planned(adopted(), cluster_with_web(host="h2"), renumber=True).steps
+    assert step.adoption.swap.former == adopted().adoptions["web"]
