@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from tests.histories.test_containers import ROUND_TRIP_S, in_cluster
 
 from plait.agent.replica.burst import LONGEST_S, NEXT_CALL_S
@@ -65,6 +66,7 @@ async def test_a_start_that_never_ends_is_stored_and_delays_no_later_one(intent,
 
 
 @in_cluster()
+@pytest.mark.ci
 async def test_starts_that_never_pause_are_stored(intent, h1, h2):
     starts = asyncio.gather(*(start(h1, number, 0.5 * number) for number in range(40)))
     await asyncio.sleep(LONGEST_S + 4 * AT_ONCE_S)
@@ -96,6 +98,7 @@ async def test_a_burst_delays_the_sync_of_its_ports_but_not_of_policy(intent, h1
 
 
 @in_cluster()
+@pytest.mark.ci
 async def test_a_spare_address_is_returned_during_a_burst(intent, h1, h2):
     starts = asyncio.gather(*(start(h1, number, 0.7 * number) for number in range(14)))
     await asyncio.sleep(0.1)

@@ -202,6 +202,7 @@ def test_no_underlay_is_too_small_or_too_large_to_be_compiled(
 
 @settings(max_examples=sized(30), deadline=None)
 @given(histories)
+@pytest.mark.ci
 def test_local_apps_yield_nothing_for_endpoints_that_are_not_plugged_in(history: list[list[Change]]) -> None:
     view = View(ME)
     for batch in [full_world(), *history]:

@@ -280,6 +280,7 @@ def in_cluster(prefix="10.0.0.0/24"):
 
 
 @in_cluster()
+@pytest.mark.ci
 async def test_a_start_waits_for_no_round_trip_and_a_host_at_rest_asks_nothing(intent, h1, h2):
     clock = asyncio.get_running_loop().time
     for number in range(30):

@@ -267,6 +267,7 @@ def test_containers_are_never_open_and_end_with_exactly_their_ports(seed):
     rush(history(seed))
 
 
+@pytest.mark.ci
 def test_twenty_containers_that_start_together_need_one_inspection_each_and_few_commits():
     async def compose_up():
         async with docker_host(random.Random(0)) as host:

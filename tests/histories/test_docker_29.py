@@ -24,6 +24,7 @@ async def start_twice(host, networks):
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.ci
 def test_the_status_names_a_container_that_a_refused_start_has_left_without_a_network(version):
     async def scenario():
         async with docker_host(random.Random(0), version) as host:
@@ -35,6 +36,7 @@ def test_the_status_names_a_container_that_a_refused_start_has_left_without_a_ne
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.ci
 def test_the_status_names_a_container_that_a_refused_start_has_left_in_one_of_two_networks(version):
     async def scenario():
         async with docker_host(random.Random(0), version) as host:
@@ -46,6 +48,7 @@ def test_the_status_names_a_container_that_a_refused_start_has_left_in_one_of_tw
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.ci
 def test_a_published_port_follows_the_default_route_after_a_restart_with_live_restore(version):
     async def scenario():
         async with docker_host(random.Random(0), version) as host:
@@ -60,6 +63,7 @@ def test_a_published_port_follows_the_default_route_after_a_restart_with_live_re
 
 
 @pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.ci
 def test_a_published_port_outlasts_a_connect_after_a_restart_with_live_restore(version):
     async def scenario():
         async with docker_host(random.Random(0), version) as host:

@@ -49,6 +49,7 @@ async def test_containers_get_their_names_while_the_status_names_those_that_hang
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_container_replaces_its_leftover_while_another_one_hangs(host, docker):
     web = await run(docker, "web", published=8080)
     docker.hang(await run(docker, "hung"))
@@ -61,6 +62,7 @@ async def test_a_container_replaces_its_leftover_while_another_one_hangs(host, d
 
 
 @on_host
+@pytest.mark.ci
 async def test_wrong_labels_cause_no_requests(host, docker):
     await run(docker, "misspelt", {"plait.service": "shop:80", "plait-health": "tcp"})
     await run(docker, "closed", {"plait.groups": "later"})
@@ -74,6 +76,7 @@ async def test_wrong_labels_cause_no_requests(host, docker):
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_guest_s_group_lasts_until_the_guest_is_removed(host, docker):
     async def groups():
         await asyncio.sleep(2)
@@ -92,6 +95,7 @@ async def test_a_guest_s_group_lasts_until_the_guest_is_removed(host, docker):
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_start_is_repeated_with_growing_pauses_until_its_obstacle_is_gone(host, docker):
     with patch.object(host.agent.links, "make_veth", side_effect=LinkUnusable("no memory")) as attempts:
         web = await run(docker, "web")
@@ -114,6 +118,7 @@ async def test_a_start_is_not_repeated_if_another_container_has_its_port(host, d
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_container_starts_while_the_switch_is_silent_unless_it_could_be_open(host, docker):
     host.switch.answers.clear()
     plain = await run(docker, "plain", published=80)
@@ -127,6 +132,7 @@ async def test_a_container_starts_while_the_switch_is_silent_unless_it_could_be_
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_port_that_an_operator_has_unpublished_is_reported_and_stays_closed(host, docker):
     await run(docker, "web", networks=("back", "front"), published=80)
     await host.intent.published.unpublish("80/tcp")
@@ -138,6 +144,7 @@ async def test_a_port_that_an_operator_has_unpublished_is_reported_and_stays_clo
 
 
 @on_host
+@pytest.mark.ci
 async def test_a_container_starts_in_a_new_group_that_the_watch_has_not_brought(host, docker):
     await run(docker, "first")
 
@@ -170,6 +177,7 @@ async def test_a_start_is_repeated_that_has_met_a_restart_of_the_agent(host, doc
 
 
 @on_host
+@pytest.mark.ci
 async def test_containers_with_different_groups_that_start_together_are_never_closed(host, docker):
     first = {}
 

@@ -14,6 +14,7 @@ from plait.diagnose.status import overview
 
 
 @on_host
+@pytest.mark.ci
 async def test_containers_start_with_their_recorded_groups_while_dockerd_answers_nothing(host, docker):
     await run(docker, "plain")
     await run(docker, "jailed", {"plait.groups": "jail"})

@@ -1,5 +1,6 @@
 """Observations come and go among any other changes: incremental equals full, and none leaves a trace."""
 
+import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -51,6 +52,7 @@ def observations(draw: st.DrawFn) -> Change:
 
 @settings(max_examples=sized(25), deadline=None, derandomize=True, phases=[Phase.generate])
 @given(st.lists(st.tuples(observations(), batches), min_size=1, max_size=3))
+@pytest.mark.ci
 def test_incremental_equals_full_while_observations_come_and_go(
     history: list[tuple[Change, list[Change]]],
 ) -> None:

@@ -185,6 +185,7 @@ def test_a_rule_about_everybody_decides_for_those_about_sets_without_a_conflict(
     assert agent.compiler.flows == alone
 
 
+@pytest.mark.ci
 def test_a_rule_costs_the_same_however_many_name_the_same_group() -> None:
     def agent(rules: int) -> Agent:
         return Agent([*BASE, *(rule(number, remote_group="web") for number in range(rules))])

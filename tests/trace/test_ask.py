@@ -96,6 +96,7 @@ def test_rules_judge_no_packet_before_its_other_side_is_known(version: int) -> N
 
 
 @versions
+@pytest.mark.ci
 def test_answered_questions_end_as_in_a_network_that_is_followed_whole(version: int) -> None:
     nobody = Routed("nobody", "web", 77)
     questions = (

@@ -249,6 +249,7 @@ def test_an_address_is_local_if_the_host_or_one_of_its_endpoints_has_it() -> Non
 
 
 @both
+@pytest.mark.ci
 def test_a_service_prefers_local_backends_and_falls_back_for_each_port(version: int) -> None:
     far, near = (replace(SHOP, prefers_local=True), backend(B, 0)), backend(C, 1)
     delivered(ask(hosts_with(*far, near), A, version), C)

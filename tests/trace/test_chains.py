@@ -178,6 +178,7 @@ def test_a_dead_member_moves_only_its_own_share() -> None:
     assert chosen == ["wall0-out", "wall2-out", "wall2-out"]
 
 
+@pytest.mark.ci
 def test_a_member_on_an_unattended_host_is_chosen_only_if_no_other_one_lives() -> None:
     host = PORTS["wall1-in"].host
     others = [f"wall{slot}" for slot in range(3) if PORTS[f"wall{slot}-in"].host != host]
@@ -191,6 +192,7 @@ def test_a_member_on_an_unattended_host_is_chosen_only_if_no_other_one_lives() -
     assert chosen(*map(dead, others)) == {host}
 
 
+@pytest.mark.ci
 def test_a_function_without_a_living_member_drops_or_is_bypassed() -> None:
     walls = [dead(f"wall{slot}") for slot in range(3)]
     assert way(send(stored(dead("ids0")), A, tcp(A, B))) == ["wall0-out", "b"]

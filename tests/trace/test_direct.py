@@ -57,6 +57,7 @@ def changed(packet: Packet, **fields: int) -> Packet:
 
 
 @both_families
+@pytest.mark.ci
 def test_every_packet_arrives_as_it_would_by_tunnel(family: int) -> None:
     sites = {host: SimulatedHost(IN_TUNNELS.view(host)) for host in HOSTS}
     for source, target in permutations(PORTS.values(), 2):
@@ -158,6 +159,7 @@ def test_both_ways_take_the_tunnel_when_a_host_takes_no_part(stored: Stored) -> 
 
 
 @both_families
+@pytest.mark.ci
 def test_a_network_may_ask_for_the_mtu_of_the_underlay(family: int) -> None:
     networks = {**NETWORKS, "red": replace(NETWORKS["red"], mtu_bytes=9000)}
     stored = stored_with(*THINGS, replace(HOSTS["h4"], direct=link_of(4)), *networks.values())

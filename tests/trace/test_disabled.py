@@ -87,6 +87,7 @@ def test_no_packet_passes_a_disabled_port_either_way(
 
 
 @both
+@pytest.mark.ci
 def test_a_disabled_router_routes_nothing_and_no_other_leads_through_it(version: int) -> None:
     ends = routed_scene.A, routed_scene.B, routed_scene.F
 

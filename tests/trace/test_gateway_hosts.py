@@ -80,6 +80,7 @@ def test_the_first_gateway_host_translates_for_endpoints_of_every_host(
 
 
 @both
+@pytest.mark.ci
 def test_the_next_gateway_host_translates_to_the_same_address_without_shared_state(version: int) -> None:
     """So connections go on when the first dies: the client's switch changes over by itself."""
     asking = from_inside(A, tcp(address(A, version), 4000, of(version, CLIENT), 80))
@@ -101,6 +102,7 @@ def test_a_router_that_is_joined_to_others_by_bgp_has_gateway_hosts_too(version:
 
 
 @both
+@pytest.mark.ci
 def test_returned_gateway_host_leaves_newer_connections_to_the_next_one(version: int) -> None:
     client, at = of(version, CLIENT), of(version, OWN)
     meanwhile, back = world(router("h2", "h1")), world(router("h1", "h2"))
@@ -113,6 +115,7 @@ def test_returned_gateway_host_leaves_newer_connections_to_the_next_one(version:
 
 
 @both
+@pytest.mark.ci
 def test_a_gateway_host_without_a_way_out_sends_to_the_next(version: int) -> None:
     asking = from_inside(A, tcp(address(A, version), 4000, of(version, CLIENT), 80))
     cut_off = watching("h1", leads_out=False)
@@ -121,6 +124,7 @@ def test_a_gateway_host_without_a_way_out_sends_to_the_next(version: int) -> Non
 
 
 @both
+@pytest.mark.ci
 def test_an_unattended_gateway_host_comes_last(version: int) -> None:
     asking = from_inside(A, tcp(address(A, version), 4000, of(version, CLIENT), 80))
     question = packets.request(GATEWAY_MAC, of(version, ("198.51.100.1", "2001:db8:1::1")), of(version, OWN))
@@ -139,6 +143,7 @@ def test_a_host_hears_that_another_lives_by_its_flows_alone() -> None:
 
 
 @both
+@pytest.mark.ci
 def test_one_host_answers_for_the_routers_address(version: int) -> None:
     gateway = of(version, ("198.51.100.1", "2001:db8:1::1"))
     question = packets.request(GATEWAY_MAC, gateway, of(version, OWN))

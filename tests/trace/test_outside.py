@@ -287,6 +287,7 @@ def test_an_endpoint_reaches_its_own_floating_address(version: int) -> None:
     assert ends_of(arrived(end, C)) == ends_of(tcp(floating, 22, own, 40000))
 
 
+@pytest.mark.ci
 def test_endpoint_with_routed_ipv6_gets_replies_from_outside_addresses_that_lead_inside() -> None:
     """By the routers inside the answer would come as one of somebody whom it did not ask."""
     router = Router(id="r1", name="r1", vni=1001, gateway=RouterGateway(network="wan", v6=V6Egress.ROUTED))
@@ -351,6 +352,7 @@ def test_endpoint_with_routed_ipv6_replies_from_its_own_address() -> None:
 
 
 @both
+@pytest.mark.ci
 def test_neighbour_requests_from_outside_get_the_macs_of_local_addresses(version: int) -> None:
     asked = [(of(version, EXITS["h1"]), EXIT_MAC["h1"]), (of(version, FLOATING), FLOATING_MAC[version])]
     if version == 6:
@@ -392,6 +394,7 @@ def test_the_sender_outside_gets_an_error_when_the_ttl_expires(version: int, fie
 
 
 @both
+@pytest.mark.ci
 def test_the_sender_outside_gets_an_error_when_a_packet_does_not_fit_inside(version: int) -> None:
     client = of(version, CLIENT)
     for mac, at, number, mtu_bytes in (
@@ -409,6 +412,7 @@ def test_the_sender_outside_gets_an_error_when_a_packet_does_not_fit_inside(vers
 
 
 @both
+@pytest.mark.ci
 def test_frames_for_others_and_for_nobody_do_not_come_in(version: int) -> None:
     client = of(version, CLIENT)
     for mac, at in (

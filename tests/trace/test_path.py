@@ -74,6 +74,7 @@ def ping(source: Port, target: Port, version: int) -> packets.Packet:
 
 
 @pytest.mark.parametrize("version", [0, 1])
+@pytest.mark.ci
 def test_every_port_reaches_those_of_its_network_and_no_other(version: int) -> None:
     sites = {host: SimulatedHost(CLUSTER.view(host)) for host in HOSTS}
     for source, target in permutations(PORTS.values(), 2):

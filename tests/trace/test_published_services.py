@@ -133,6 +133,7 @@ def test_a_connection_stays_with_a_backend_that_gets_another_slot(version, entry
 
 
 @both
+@pytest.mark.ci
 def test_a_connection_gets_another_backend_when_the_highest_slot_is_gone(version: int) -> None:
     hosts, after = hosts_with(backend(B, 1)), hosts_with(backend(A, 0))
     asking = from_outside(EXIT_MAC["h1"], tcp(of(version, CLIENT), 5000, of(version, EXITS["h1"]), 8088))
@@ -195,6 +196,7 @@ def test_one_published_at_one_host_is_not_at_another(version: int) -> None:
 
 
 @both
+@pytest.mark.ci
 def test_a_backend_on_an_unattended_host_keeps_its_connections_and_gets_no_others(version: int) -> None:
     backends, client, at = (backend(B, 0), backend(A, 1)), of(version, CLIENT), of(version, EXITS["h1"])
     known, new = (from_outside(EXIT_MAC["h1"], tcp(client, port, at, 8088)) for port in (5000, 5001))

@@ -164,6 +164,7 @@ def random_packet(chance: random.Random) -> Packet:
     return Packet({**packet.fields, "nw_ttl": chance.choice((1, 2, 64))}, packet.size_bytes)
 
 
+@pytest.mark.ci
 def test_the_flows_are_of_every_kind_and_none_is_left_out() -> None:
     """Otherwise nothing of the above means anything."""
     ends: set[type] = set()

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running, until
 from tests.unit.reach.test_reachability import host
@@ -76,6 +77,7 @@ async def test_a_driver_reads_all_hosts_once_and_receives_each_record_once(tmp_p
         assert cluster.host_changes == [HOSTS, 1]
 
 
+@pytest.mark.ci
 async def test_a_hundred_hosts_that_are_lost_together_are_one_change_of_the_view(tmp_path: Path) -> None:
     async with started(tmp_path) as cluster:
         await cluster.write(*(host(f"h{100 + number}", (f"h{number // 2}",)) for number in range(200)))

@@ -107,6 +107,7 @@ class Failing(Part):
 
 
 @pytest.mark.parametrize("caller", ["view", "replica", "driver"])
+@pytest.mark.ci
 async def test_the_exception_of_a_callback_is_a_fault_unless_its_part_is_vital(
     tmp_path: Path, caller: str
 ) -> None:

@@ -103,6 +103,7 @@ def test_a_corrupt_file_is_moved_aside_logged_and_replaced(path: Path, content: 
     assert loaded(path) == {"a": b"1"}
 
 
+@pytest.mark.ci
 def test_any_flipped_bit_is_noticed_or_costs_only_the_end(path: Path) -> None:
     dice = random.Random(1)
     batches: list[dict[str, bytes | None]] = [{f"key{n}": bytes([n]) * n} for n in range(12)]

@@ -53,6 +53,7 @@ async def test_a_failed_part_runs_again_beside_the_others_and_stays_a_fault(scen
     assert scene.failures[-1] == problem.text
 
 
+@pytest.mark.ci
 async def test_the_driver_restarts_after_a_part_has_failed(scene: Scene, monkeypatch) -> None:
     monkeypatch.setattr(supervision, "RESTART_AFTER_S", 0)
     await scene.run(Task(AsyncMock(side_effect=[KeyError("once"), None])))

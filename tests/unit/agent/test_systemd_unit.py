@@ -56,6 +56,7 @@ def test_the_agent_may_send_the_switch_the_beginnings_of_connections() -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 @pytest.mark.parametrize("store", ["plait-etcd.service", "etcd.service"])
+@pytest.mark.ci
 def test_the_units_and_drop_ins_wait_for_the_address_and_have_no_cycle(tmp_path: Path, store: str) -> None:
     (tmp_path / "plait-etcd.service").write_text(etcd.own_unit(Files()))
     drop_ins = {"etcd": etcd.drop_in(Files()), "ovs-vswitchd": (PACKAGING / "ovs-vswitchd.conf").read_text()}

@@ -59,6 +59,7 @@ def made(world: Cli, tmp_path: Path) -> Path:
     return tmp_path / "case.zip"
 
 
+@pytest.mark.ci
 def test_commands_answer_from_a_bundle_as_from_its_store(world: Cli, made: Path) -> None:
     before = [world(*question, "-o", "json") for question in QUESTIONS]
     world.file.unlink()
@@ -70,6 +71,7 @@ def test_commands_answer_from_a_bundle_as_from_its_store(world: Cli, made: Path)
     assert stat.S_IMODE(made.stat().st_mode) == 0o600
 
 
+@pytest.mark.ci
 def test_no_planted_secret_is_in_the_archive(world: Cli, tmp_path: Path, monkeypatch) -> None:
     def secret(kind: str) -> str:
         planted.append(f"{kind}-s3cr3t-{len(planted):08}")

@@ -102,6 +102,7 @@ def test_questions_use_the_port_in_the_network_of_the_other_end(shop, api: str) 
     assert len(on_store(shop, lambda store: selector(store, "default", [api])).ports) == 2
 
 
+@pytest.mark.ci
 def test_why_resolves_an_alias_as_the_container_does(shop) -> None:
     start(shop, "client", "shop/client", "inner", "web", sandbox="0123456789ab")
     start(shop, "wiki-sql-1", "wiki/sql", "web", host="h2")
@@ -188,6 +189,7 @@ def test_a_connection_in_a_file_warns_of_other_ports_and_passes_strict(shop, tmp
     assert f"write port:{API} for" in warning
 
 
+@pytest.mark.ci
 def test_a_container_that_is_open_in_one_shared_network_is_reachable(shop) -> None:
     start(shop, "worker", "worker", "inner", "web")
     ask(shop, "group create vault --isolated")
@@ -198,6 +200,7 @@ def test_a_container_that_is_open_in_one_shared_network_is_reachable(shop) -> No
     assert not ask(shop, f"why worker {API} --to-address {ports(shop)[API]['addresses'][0]}")["passes"]
 
 
+@pytest.mark.ci
 def test_a_name_means_the_containers_of_all_hosts_but_not_of_other_projects(shop) -> None:
     start(shop, API, "shop/api", "web", host="h2")
     start(shop, "shop-api-2", "shop/api", "web", host="h2")

@@ -119,6 +119,7 @@ def test_a_plain_project_keeps_its_env_file_and_is_found_from_other_folders(env)
     assert not env or Path(".env").read_bytes() == env
 
 
+@pytest.mark.ci
 def test_the_link_gives_way_to_the_user_s_own_override_file() -> None:
     write({"compose.yaml": TWO})
     move(find_folder([], [], None, {}), ["a"])
@@ -141,6 +142,7 @@ def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypa
     assert (services_in(".", *options), "--project-name=prod" in options) == (["a"], True)
 
 
+@pytest.mark.ci
 def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_mark() -> None:
     makefile = f"include .env\nexport\nall:\n\t@{PROGRAM} config --services"
     write({"compose.yaml": TWO, "compose.override.yaml": TWO, "Makefile": makefile})
@@ -161,6 +163,7 @@ def config_of(services: str):
     return Compose((PROGRAM,), Path()).config()
 
 
+@pytest.mark.ci
 def test_a_profile_that_compose_can_not_load_hides_no_other() -> None:
     services = (
         "a: {image: lab}, b: {image: lab, profiles: [x], env_file: absent}, c: {image: lab, profiles: [y]}"
@@ -178,6 +181,7 @@ def test_a_split_names_the_services_that_need_one_host() -> None:
     assert [len([*split_addresses(config, here)]) for here in (["b"], ["a", "b"])] == [1, 0]
 
 
+@pytest.mark.ci
 def test_the_labels_of_sites_are_checked_as_the_agent_does() -> None:
     def check(labels: str, more: str = "") -> list[str]:
         config = config_of(f"a: {{image: lab, labels: {{plait.http: {labels}}}, {more}}}")

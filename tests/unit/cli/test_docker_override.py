@@ -209,6 +209,7 @@ _TREES = st.recursive(
     max_examples=sized(200), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
 )
 @given(st.lists(st.tuples(_TREES, _TREES), min_size=1, max_size=2))
+@pytest.mark.ci
 def test_any_tree_is_moved_or_refused(write: Write, documents: list[tuple[str, str]]) -> None:
     write("---\n".join(f"services: {{a: {a}}}\nnetworks: {{a: {b}}}\n" for a, b in documents))
     with suppress(Invalid):

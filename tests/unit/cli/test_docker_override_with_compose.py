@@ -95,12 +95,14 @@ def test_the_printed_command_runs_the_same_project_on_plait(plait, tmp_path, mon
     judge(plait, tmp_path, monkeypatch, PROJECTS[case])
 
 
+@pytest.mark.ci
 def test_later_env_files_and_the_project_name_come_first(plait, tmp_path, monkeypatch) -> None:
     files = {"compose.yaml": NAMED, ".env": "F=no", "1.env": "A=1\nB=1", "2.env": "A=2$B"}
     judge(plait, tmp_path, monkeypatch, files, "--env-file", "1.env", "--env-file", "2.env")
     judge(plait, tmp_path, monkeypatch, files, "--project-name", "given")
 
 
+@pytest.mark.ci
 def test_a_project_with_includes_is_moved_by_way_of_compose(plait, tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("compose.yaml").write_text("include: [shop.yaml]\n" + ONE)

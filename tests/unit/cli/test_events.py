@@ -87,6 +87,7 @@ def device(world):
 
 
 @pytest.mark.usefixtures("device")
+@pytest.mark.ci
 def test_each_kind_of_a_project_s_objects_has_a_summary(world):
     """A new kind fails here until it is described, and is in `WORLD`."""
     described = {kind_at(key).type for key in LiveCluster(1, values(world)).rows}

@@ -281,6 +281,7 @@ def test_no_output_has_an_escape_sequence(plait: Cli, tmp_path: Path) -> None:
     plait.ok("diff", "--prune", "-f", write(tmp_path / "export.yaml", text))
 
 
+@pytest.mark.ci
 def test_the_manual_has_every_field_and_its_example_fits_the_schema(plait: Cli, tmp_path: Path) -> None:
     page, schema = (ROOT / "docs/reference/manifests.md").read_text(), plait.ok("schema").json
     for kind in KINDS:

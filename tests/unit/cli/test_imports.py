@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 
+import pytest
 from tests.unit.cli.conftest import Cli
 
 LISTS = ("network", "subnet", "port", "group", "service", "addresses", "host")
@@ -34,6 +35,7 @@ INTENT = {
 """Modules of `plait.intent` that a listing of networks may import: small ones. Rooms don't count."""
 
 
+@pytest.mark.ci
 def test_a_listing_imports_neither_what_writes_nor_an_event_loop(plait: Cli) -> None:
     plait.ok("network", "create", "web", "--subnet", "10.1.0.0/24")
     plait.ok("port", "create", "web-1", "--network", "web")

@@ -126,6 +126,7 @@ def watching(line: str) -> Iterator[Callable[[], str]]:
         assert process.communicate() == ("", "\nplait: interrupted\n")
 
 
+@pytest.mark.ci
 def test_a_watch_prints_a_line_of_json_whenever_the_list_differs(world) -> None:
     with watching("port ls --host h1 -o json") as line:
         assert [row["state"] for row in json.loads(line())] == ["silent"]
@@ -134,6 +135,7 @@ def test_a_watch_prints_a_line_of_json_whenever_the_list_differs(world) -> None:
         assert json.loads(line()) == world.ok("port", "ls", "--host", "h1", "-o", "json").json
 
 
+@pytest.mark.ci
 def test_a_watched_table_shows_the_rows_that_changed(world) -> None:
     with watching("router ls") as line:
         assert [line().split()[:2] for _ in range(2)] == [["CHANGE", "NAME"], ["present", "r"]]
@@ -146,6 +148,7 @@ def test_a_watched_table_shows_the_rows_that_changed(world) -> None:
             assert line().split()[:2] == shown.split()
 
 
+@pytest.mark.ci
 def test_the_status_is_watched(world) -> None:
     with watching("status -o json") as line:
         assert len(json.loads(line())["hosts"]) == 2

@@ -47,6 +47,7 @@ def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, send
     assert not ask(closed, f"{question}:22")["passes"]
 
 
+@pytest.mark.ci
 def test_a_service_that_does_not_run_is_judged_towards_the_outside(closed) -> None:
     assert ask(closed, "why shop/migrate pay.example.net:443")["passes"]
     ask(closed, "group create jobs --isolated --egress deny --container shop/migrate --container shop/cron")
@@ -71,6 +72,7 @@ def drop_of(sender: str, number: int, last: float, network: str = "n") -> Drop:
     )
 
 
+@pytest.mark.ci
 def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) -> None:
     network, now = ask(closed, "network show inner")["id"], time.time()
     ask(closed, "rule add shop-sql --protocol tcp --port 9 --cidr 10.9.0.0/24")

@@ -84,6 +84,7 @@ def test_observations_are_bounded(
 
 @settings(max_examples=100, deadline=None, derandomize=True)
 @given(st.text() | st.text("0129af.:/[]% ") | st.text().map("port:{}".format))
+@pytest.mark.ci
 def test_any_text_is_an_address_or_is_refused(text: str) -> None:
     with suppress(NotFound, Invalid):
         assert len(asyncio.run(selector(MemoryStore(), "default", [text])).prefixes) == 1

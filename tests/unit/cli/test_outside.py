@@ -273,6 +273,7 @@ def test_ports_share_a_floating_address_at_gateway_hosts(plait, refused) -> None
     assert plait.ok("audit").out == "nothing is leaked, missing or duplicated\n"
 
 
+@pytest.mark.ci
 def test_a_floating_ip_of_a_subnet_with_two_routers_stays_at_its_router_or_takes_the_gateway(plait) -> None:
     """Each router is the gateway of one common subnet, so that the order of their ids can't help."""
     plait.ok("subnet", "set", plait.ok("subnet", "list", "--network", "ext", "-q").out.strip(), "--no-pool")

@@ -265,6 +265,7 @@ def test_the_flows_of_any_host_are_shown_from_the_store_by_the_names_of_their_ow
     assert {row["owner_name"] for row in flows(world, "--from-store", "--host", "h2")} == {"", "red", *"abce"}
 
 
+@pytest.mark.ci
 def test_flows_are_narrowed_to_a_port_a_network_and_a_table(world) -> None:
     host = ("--from-store", "--host", "h1")
     assert {row["owner_name"] for row in flows(world, *host, "--port", "a")} == {"a"}

@@ -48,6 +48,7 @@ def test_a_service_is_reached_from_a_backend_and_across_a_router(world, sender, 
     assert (answer["delivered"], answer["answered"]) == (True, True)
 
 
+@pytest.mark.ci
 def test_a_dead_or_draining_backend_gets_no_new_connection(world) -> None:
     say(world, "b", is_alive=False)
     world.ok("backend", "drain", "shop", "d")
@@ -73,6 +74,7 @@ def test_a_service_answers_pings_and_questions_for_its_mac(world) -> None:
     arrives(world, "a", "shop", "--arp")
 
 
+@pytest.mark.ci
 def test_trace_follows_a_packet_through_a_gateway_host_and_back(world) -> None:
     world.ok("host", "create", "h0")
     world.ok("router", "unset-gateway", "r")
@@ -101,6 +103,7 @@ def test_trace_shows_the_translation_of_an_outgoing_packet_and_its_reply(world) 
     assert "  delivered to a on h1" in text
 
 
+@pytest.mark.ci
 def test_trace_keeps_the_source_of_a_floating_ip_or_routed_ipv6(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "b"
@@ -123,6 +126,7 @@ def test_trace_explains_why_a_packet_can_not_leave(world) -> None:
 # -- in
 
 
+@pytest.mark.ci
 def test_a_floating_ip_translates_a_packet_and_its_answer(world) -> None:
     world.ok(
         "floating", "create", "--network", "wan", "--name", "f", "--address", "203.0.113.20", "--port", "b"
@@ -146,6 +150,7 @@ def test_a_published_port_answers_by_the_host_that_received_the_packet(world, ad
 
 
 @pytest.mark.parametrize("published", [("c", "8080:80"), ("--service", "shop", "8080:80")])
+@pytest.mark.ci
 def test_a_published_port_of_the_sender_s_own_host_is_followed_and_back(world, published) -> None:
     world.ok("publish", *published, "--network", "wan")
     answer, _ = arrives(world, "b", "203.0.113.102", "--tcp", "8080")
@@ -153,6 +158,7 @@ def test_a_published_port_of_the_sender_s_own_host_is_followed_and_back(world, p
     assert texts(answer, -1)[-1].endswith("becomes 203.0.113.102:8080 to 10.0.0.3:49152")
 
 
+@pytest.mark.ci
 def test_a_published_service_reaches_a_backend(world) -> None:
     world.ok("publish", "--service", "shop", "8080:80", "--network", "wan")
     world.ok("backend", "remove", "shop", "d")

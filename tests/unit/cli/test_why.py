@@ -76,6 +76,7 @@ def trace(plait, *args: str, code: int) -> Any:
     return answer.json
 
 
+@pytest.mark.ci
 def test_titles_are_shown_and_accepted_in_place_of_names(world) -> None:
     world.ok("port", "set", "a", "--title", "Web server")
     world.ok("group", "set", "servers", "--title", "Only clients")
@@ -268,6 +269,7 @@ def test_the_remedy_of_a_denial_is_a_command_that_lets_the_packet_pass(world, de
     assert world("trace", "a", "d", *kind).code == 0
 
 
+@pytest.mark.ci
 def test_a_rule_for_pings_is_for_both_ip_versions(world) -> None:
     addresses = port_of(world, "d").ips
     assert [world("trace", "a", each).code for each in addresses] == [4, 4]
@@ -401,6 +403,7 @@ def test_the_remedy_for_an_internal_network_works(world) -> None:
     ask(world, "z", "b", passes=True)
 
 
+@pytest.mark.ci
 def test_an_address_that_a_guest_made_counts_as_its_port_s(world) -> None:
     made = "fd00::9:51b2:9c7:1:2"
     world.ok("network", "create", "vms")

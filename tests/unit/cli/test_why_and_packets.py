@@ -74,6 +74,7 @@ def test_routed_ipv6_depends_on_the_route_outside(world) -> None:
     assert "have fd00::/64 as an on-link route" in may_pass(world, "a", CLIENT6)[0]["conditions"][0]
 
 
+@pytest.mark.ci
 def test_ipv4_without_snat_is_routed_by_the_gateway_host(world) -> None:
     set_gateway(world, "--via-host", "h1", "--no-snat")
     router = world.ok("router", "show", "r", "-o", "json").json["gateway"]["addresses"][0]

@@ -483,6 +483,7 @@ def warnings_of_services(world) -> list[str]:
     return [each["text"] for each in problems if each["kind"] == "service"]
 
 
+@pytest.mark.ci
 def test_a_backend_by_address_is_judged_like_a_connection_to_that_address(world) -> None:
     a, d = port_of(world, "a").ips[0], port_of(world, "d").ips[0]
     by_address(world, "192.0.2.7", a, d)

@@ -72,6 +72,7 @@ def test_the_layout_of_the_files_changes_no_decision(tmp_path: Path) -> None:
     assert files.read() == before
 
 
+@pytest.mark.ci
 def test_damaged_files_raise_one_line_for_the_options_and_nothing_else(tmp_path: Path) -> None:
     files, chance, refusals = written(tmp_path, "b61fbb31", "recovered"), Random(1), 0
     for _ in range(300):

@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -45,6 +46,7 @@ def test_a_caller_that_the_store_does_not_have_goes_nowhere() -> None:
     st.dictionaries(st.sampled_from(HOSTS), st.sampled_from(NAMES)),
     st.randoms(use_true_random=False),
 )
+@pytest.mark.ci
 def test_controllers_that_claim_in_any_order_come_to_rest(callers, claims, chance) -> None:
     controllers = [controller(name, tuple(hosts)) for name, hosts in callers.items()]
     for _ in range(4 * len(HOSTS)):

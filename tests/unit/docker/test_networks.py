@@ -328,6 +328,7 @@ async def test_refused_docker_network_leaves_nothing(cluster: Cluster) -> None:
     }
 
 
+@pytest.mark.ci
 async def test_an_engine_that_turns_down_every_prefix_is_refused_and_may_ask_again_later(
     cluster: Cluster,
 ) -> None:

@@ -243,6 +243,7 @@ async def _execute(socket: Path, stdin: int | IO[bytes]) -> tuple[int, bytes]:
     return process.returncode or 0, output
 
 
+@pytest.mark.ci
 async def test_all_containers_of_a_host_fit_into_one_call(
     calls: list[dict[str, Any]], tmp_path: Path
 ) -> None:

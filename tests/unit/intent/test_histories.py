@@ -111,6 +111,7 @@ async def everything_adds_up(store: Store) -> None:
 
 @settings(max_examples=sized(150), deadline=None)
 @given(st.lists(operations, min_size=5, max_size=30))
+@pytest.mark.ci
 def test_after_every_operation_the_store_adds_up(interleaving, history: list[Operation]) -> None:
     async def run() -> None:
         store = interleaving(0)

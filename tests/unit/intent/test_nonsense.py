@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
@@ -66,6 +67,7 @@ def answered(operation: Callable[[Intent], Coroutine[None, None, object]]) -> No
 
 @settings(max_examples=sized(150), deadline=None)
 @given(specs)
+@pytest.mark.ci
 def test_any_port_is_made_or_refused(spec: PortSpec) -> None:
     answered(lambda intent: intent.ports.create(spec))
 
@@ -213,6 +215,7 @@ async def refused_or_done(attempt: Callable[[], Coroutine[None, None, object]]) 
 
 @settings(max_examples=sized(100), deadline=None)
 @given(text, text, texts, optional, st.integers(), numbers)
+@pytest.mark.ci
 def test_outside_options_are_stored_or_refused_for_any_input(
     one: str, other: str, several: tuple[str, ...], maybe: str | None, number: int, target: int | None
 ) -> None:

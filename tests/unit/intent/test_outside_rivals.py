@@ -48,6 +48,7 @@ async def test_only_one_floating_address_is_made_when_several_ask_for_it(interle
         assert await audit(store) == []
 
 
+@pytest.mark.ci
 async def test_only_one_publication_is_made_when_two_ask_for_a_number(interleaving) -> None:
     eighty = parse_number("80")
     for seed in SEEDS:

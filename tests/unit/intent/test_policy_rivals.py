@@ -218,6 +218,7 @@ async def test_two_interfaces_never_close_a_circle(interleaving, routed_well) ->
         await routed_well(store)
 
 
+@pytest.mark.ci
 async def test_a_long_circle_is_never_closed_at_both_ends(interleaving, routed_well) -> None:
     for seed in range(sized(80)):
         store = interleaving(seed)

@@ -63,6 +63,7 @@ async def test_the_hosts_of_many_new_ports_are_read_together(interleaving) -> No
     assert store.reads < 10
 
 
+@pytest.mark.ci
 async def test_a_port_creation_reads_the_same_however_many_ports_there_are(interleaving) -> None:
     store = interleaving(1)
     intent = Intent(store)

@@ -130,6 +130,7 @@ def test_after_every_operation_services_add_up(interleaving, history: list[Opera
 
 @settings(max_examples=sized(120), deadline=None)
 @given(st.lists(st.lists(operations, min_size=2, max_size=8), min_size=2, max_size=5), st.integers(0, 2**32))
+@pytest.mark.ci
 def test_concurrent_users_of_services_leave_a_consistent_store(
     interleaving, histories: list[list[Operation]], seed: int
 ) -> None:
@@ -153,6 +154,7 @@ texts = st.text(max_size=12) | st.sampled_from(["80", "80:8080/tcp=http", "tcp",
 
 @settings(max_examples=sized(150), deadline=None)
 @given(texts, texts, texts, st.lists(texts, max_size=2), st.lists(texts, max_size=2))
+@pytest.mark.ci
 def test_any_service_is_made_or_refused(
     interleaving, name: str, port: str, health: str, addresses: list[str], aliases: list[str]
 ) -> None:

@@ -9,6 +9,7 @@ from plait.lab.lab import Lab
 from plait.lab.settings import Settings
 
 
+@pytest.mark.ci
 def test_a_failed_claim_shows_its_checks_and_all_that_commands_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

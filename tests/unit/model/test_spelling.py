@@ -168,6 +168,7 @@ PARSERS = (
 
 @settings(max_examples=150, deadline=None)
 @given(st.text("0123456789abcdefmkgst.:-/[] %\0²", max_size=24) | st.text(max_size=12))
+@pytest.mark.ci
 def test_any_text_is_read_or_refused(text: str) -> None:
     for parse in PARSERS:
         with suppress(Invalid):

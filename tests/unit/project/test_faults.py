@@ -79,6 +79,7 @@ def test_the_remedy_of_a_wrong_label_is_that_of_its_message() -> None:
     assert not faults.health().remedies
 
 
+@pytest.mark.ci
 def test_no_error_has_its_remedy_inside_its_problem() -> None:
     def with_one_text(errors: str, *files: str) -> list[str]:
         call = re.compile(rf'\b(?:{errors})\(((?:\s*f?"[^"\n]*")+)\s*\)')

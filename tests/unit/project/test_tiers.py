@@ -84,6 +84,7 @@ def test_slow_tests_and_most_seeds_run_only_with_the_option(tmp_path: Path) -> N
     assert "= 11 passed" in output_of(tmp_path, SIZES, "--slow", "-p", "xdist.plugin", "-n", "1")
 
 
+@pytest.mark.ci
 def test_a_slow_test_runs_if_the_command_line_names_it(tmp_path: Path) -> None:
     assert "= 1 passed in" in output_of(tmp_path, SIZES, "test_some.py::test_long")
 

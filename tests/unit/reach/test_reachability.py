@@ -176,6 +176,7 @@ def test_nothing_is_written_when_a_firewall_drops_all_probes() -> None:
 
 
 @pytest.mark.parametrize("lost", [1, 10])
+@pytest.mark.ci
 def test_lost_hosts_cost_three_commits_each_and_are_withdrawn_after_one_hearing(lost: int) -> None:
     reader = Reader(100, rate=1000)
     dead = set(reader.names[:lost])

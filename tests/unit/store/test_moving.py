@@ -55,6 +55,7 @@ async def test_each_acknowledged_write_arrives_and_later_ones_are_refused():
     assert list(live.items) == [keys.host("h1")]
 
 
+@pytest.mark.ci
 async def test_a_move_goes_on_after_an_interruption_at_any_point():
     for turns in itertools.count():
         source, target = await cluster(), MemoryStore()

@@ -48,6 +48,7 @@ class Cluster:
         self.reads += len(read)
 
 
+@pytest.mark.ci
 def test_each_host_reads_one_pulse_while_all_live():
     cluster = Cluster([TTL_S] * 200)
     cluster.run(40)

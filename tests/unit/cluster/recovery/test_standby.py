@@ -85,6 +85,7 @@ async def test_a_copy_is_newer_than_a_recovery_only_if_it_has_later_changes(copi
     assert [standby.read(each).records for each in copies.folder.glob(kept)] == [{RULE: b"new"}]
 
 
+@pytest.mark.ci
 async def test_a_disk_that_refuses_the_copy_is_reported_until_it_takes_it(copies) -> None:
     copies.folder.touch()
     async with keeping(await store_with("one"), copies) as outcomes:

@@ -66,6 +66,7 @@ def say_dead(plait) -> None:
     plait.put(Put(HEALTH.key(*ids), encode(health)))
 
 
+@pytest.mark.ci
 def test_status_counts_chains_and_names_a_function_without_a_living_member(world) -> None:
     assert "1 of 1 chain passing" in world("status").out
     say_dead(world)

@@ -240,6 +240,7 @@ def test_names_of_others_do_not_exist_in_an_internal_network() -> None:
 
 
 @given(st.lists(st.integers(0, len(world()) - 1), max_size=40))
+@pytest.mark.ci
 def test_any_history_ends_where_its_last_state_begins(steps: list[int]) -> None:
     """Entries go and come back in any order; answers depend on the current entries only."""
     entries, there = world(), dict.fromkeys(range(len(world())), True)

@@ -209,6 +209,7 @@ def test_an_answer_of_the_client_s_own_server_opens_nothing(host: Host) -> None:
     assert host.received == [f"{ADDRESS} {Settings().ttl_s}"]
 
 
+@pytest.mark.ci
 def test_an_observer_gets_the_last_names_of_any_port_and_refused_names_as_text(host: Host) -> None:
     host.plug(DB, None)
     names = [f"n{number}.example" for number in range(MAX_KEPT_OF_CLIENT + 1)]

@@ -57,6 +57,7 @@ def test_a_deleted_port_or_network_leaves_the_mirror(plait) -> None:
     assert shown(plait, "ports", "networks") == ([], [])
 
 
+@pytest.mark.ci
 def test_the_largest_mirror_is_replaced_in_one_commit(plait) -> None:
     halves: tuple[list[str], list[str]] = [], []
     for number in range(2 * MAX_NETWORKS):

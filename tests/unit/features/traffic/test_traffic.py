@@ -123,6 +123,7 @@ def test_the_yaml_of_a_remedy_allows_the_flow_as_a_part_of_the_manifest(plait, t
 
 
 @pytest.mark.parametrize("form", ["commands", "yaml"])
+@pytest.mark.ci
 def test_a_remedy_names_a_service_of_compose_so_that_it_outlasts_its_ports(plait, traffic, tmp_path, form):
     async def start():
         async with closed_after(open_store(plait.url)) as store:

@@ -148,6 +148,7 @@ async def test_a_service_that_an_earlier_version_made_of_the_same_labels_is_adop
     assert (await shop.ports(), await shop.published()) == ({"80:9090"}, set())
 
 
+@pytest.mark.ci
 async def test_a_release_replaces_more_than_one_commit_holds(shop: Shop) -> None:
     names = [f"old{number}" for number in range(70)]
     for name in names:

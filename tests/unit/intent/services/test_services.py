@@ -502,6 +502,7 @@ async def test_a_backend_comes_behind_no_service_and_before_no_port_that_go_at_o
         assert await audit(store) == []
 
 
+@pytest.mark.ci
 async def test_backends_follow_addresses_that_change_while_they_are_added(interleaving) -> None:
     for seed in range(30):
         store = interleaving(seed)

@@ -34,6 +34,7 @@ def feed_byte_by_byte(splitter: Splitter, data: bytes) -> None:
 
 
 @given(st.lists(MESSAGES, max_size=5), st.sampled_from([b"", b" ", b"\r\n\t"]), st.integers(1, 40))
+@pytest.mark.ci
 def test_messages_come_out_as_they_went_in_however_the_bytes_are_cut(
     messages: list[Message], space: bytes, size: int
 ) -> None:
@@ -41,6 +42,7 @@ def test_messages_come_out_as_they_went_in_however_the_bytes_are_cut(
 
 
 @given(st.lists(MESSAGES, min_size=1, max_size=3))
+@pytest.mark.ci
 def test_escaped_text_may_be_cut_anywhere(messages: list[Message]) -> None:
     data = b"".join(json.dumps(json.loads(encode(message))).encode() for message in messages)
 
