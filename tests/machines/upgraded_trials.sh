@@ -33,10 +33,12 @@ cat <&3 >/root/response
 END
     on h2 <<<'systemd-run --quiet bash -e /root/client'
     eventually h2 '[ -e connected ]'
-    before=$(programs_of_plait | tee /dev/stderr)
+    before=$(programs_of_plait)
+    echo "$before"
     [[ $before == *host_uplink.relay* && $before == *features.dns* ]] || fail "the relay or the resolver does not run"
     the_split_project_is_upgraded
-    after=$(programs_of_plait | tee /dev/stderr)
+    after=$(programs_of_plait)
+    echo "$after"
     ! grep -xFf <(echo "$before") <<<"$after" || fail "these processes have the code of $released"
     on h2 <<<'touch upgraded'
     eventually h2 'grep -s "200 OK" response'
@@ -46,5 +48,5 @@ hosts_name_their_build() {
     local commit
     commit=$(dpkg-deb --fsys-tarfile dist/plait_*.deb | tar xO ./usr/lib/plait/plait/COMMIT)
     on_each "$hosts" "plait --version | grep -F '(commit $commit)'"
-    on h1 <<<"plait host list | tee /dev/stderr | grep -c ' $commit' | grep -x 2"
+    on h1 <<<"plait host list; plait host list | grep -c ' $commit' | grep -x 2"
 }
