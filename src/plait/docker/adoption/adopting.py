@@ -27,7 +27,7 @@ from plait.docker.adoption.facts import (
 from plait.docker.adoption.plan import Plan, Risk, Step
 from plait.docker.adoption.planner import Planner, undoing
 from plait.docker.adoption.records import Adoption
-from plait.model.docker import NetworkDefinition, plait_name
+from plait.model.docker import BRIDGE, NetworkDefinition, plait_name
 from plait.model.messages import Message
 from plait.store.api import Store
 
@@ -122,13 +122,17 @@ async def _with_kernel(plan: Plan, server: Server, *, egress: firewall.Egress | 
 def check_kernel(plan: Plan, server: Server, kernel: Kernel, *, egress: firewall.Egress | None) -> None:
     """Add the findings about the host's and the containers' namespaces. `egress` None: for an undo. Pure.
 
-    Unread settings refuse an adoption. A move and an undo only warn, because scripts rely on their success.
+    Unread settings are an obstacle. An undo only warns, and so does a move that replaces no bridge.
     """
-    if any(step.name in server.networks for step in plan.steps):
+    drivers = {
+        server.networks[step.name].definition.driver for step in plan.steps if step.name in server.networks
+    }
+    if drivers:
+        only_warns = egress is None or (egress == "warn" and BRIDGE not in drivers)
         for failure in kernel.failures:
             problem = f"some settings can't be read ({failure}), so what they close may open"
             remedy = "run this as root, and install or repair that program"
-            plan.note([Message(problem, remedy) if egress in ("warn", None) else Risk(problem, remedy)])
+            plan.note([Message(problem, remedy) if only_warns else Risk(problem, remedy)])
     container_settings.check(plan, server, kernel)
     if egress is not None:
         firewall.check(plan, server, kernel, egress=egress)

@@ -8,7 +8,8 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 
 from plait.net.firewall.listing import Chain, Table
-from plait.net.firewall.matches import ACCEPT, GOTO, RETURN, Outcome, Packet, outcomes, targets
+from plait.net.firewall.matches import ACCEPT, GOTO, RETURN, Outcome, Packet, outcomes
+from plait.net.firewall.rules import jumps, reached
 
 _PORT = r"-p \w+ -m \w+ --[ds]port \d+"
 _REPLIES = "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
@@ -54,7 +55,8 @@ def exceptions(table: Table, base: Chain, packet: Packet, bridges: Collection[st
     number = _dockers_translation(table, base, packet, bridges)
     if number is None:
         # The operator may have replaced Docker's jump by one with further conditions.
-        yield from (rule for rule in base.rules if "DOCKER" in targets(rule))
+        for chain in (table.chains[name] for name in reached(table, [base.name])):
+            yield from (chain.rules[at] for at, target in jumps(chain) if target == "DOCKER")
         return
     ahead = base.rules[:number]
     for rule, outcome in _matching(table, ahead, packet):

@@ -21,7 +21,7 @@ from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, targets
-from plait.net.firewall.rules import Decision, decisions, estimate, jumps, place_ahead
+from plait.net.firewall.rules import Decision, decisions, estimate, jumps, place_ahead, reached
 
 _HTTPS = 443
 _ISOLATION = "DOCKER-ISOLATION-STAGE-1"
@@ -216,12 +216,7 @@ def _towards(
 
 def _reached(table: Table, base: Chain) -> list[str]:
     """Return the chain and those that it leads to, but not Docker's: DOCKER-USER is the operator's alone."""
-    names, chains = [base.name], without_docker(table).chains
-    for name in names:
-        names += (
-            target for _, target in jumps(table.chains[name]) if target in chains and target not in names
-        )
-    return names
+    return reached(without_docker(table), [base.name])
 
 
 def _own_rules(table: Table, chains: Iterable[str]) -> Iterator[tuple[Place, OwnRule]]:

@@ -6,12 +6,15 @@ This is a search for names, so it also finds the rules that `matches.py` can't r
     its set also has the new device, or a twin for the new device is beside it;
     or `moves.py` has compared its decisions.
 
-A subnet that the host will not see any more is searched like the bridge.
+A subnet that the host will not see any more is searched like the bridge. Two kinds of refusals are lost
+whatever they name: those within a network, and those behind the place where Plait accepts its packets.
 """
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property
 from ipaddress import ip_network
 from itertools import takewhile
 from typing import NamedTuple
@@ -20,11 +23,19 @@ from plait.model.host_uplink import version_of
 from plait.model.topology import Span, span
 from plait.net.firewall import moves
 from plait.net.firewall.docker_rules import is_written_by_docker
-from plait.net.firewall.forward_rules import is_dockers
+from plait.net.firewall.forward_rules import behind_docker, is_dockers
 from plait.net.firewall.listing import Chain, Table
-from plait.net.firewall.matches import Packet, Unnamed, outcomes, targets, unread_conditions, without_comments
+from plait.net.firewall.matches import (
+    ACCEPT,
+    Packet,
+    Unnamed,
+    outcomes,
+    targets,
+    unread_conditions,
+    without_comments,
+)
 from plait.net.firewall.moves import Subnet
-from plait.net.firewall.rules import jumps
+from plait.net.firewall.rules import Decision, decisions, jumps, reached
 
 _DEVICE = re.compile(r'(?<!\S)((?:-[io]|--\S+-(?:in|out)|-*[io]if|dev|device|master) (?!")|")([\w.*+-]+)')
 _ANY_BRIDGE = re.compile(r'[io]ifkind (!= )?"bridge"|--physdev-(is-(in|out)|(in|out) veth)')
@@ -35,15 +46,19 @@ _NEGATED = re.compile(r"! -\S+ (\{[^}]*\}|\S+)|!= (\{[^}]*\}|\S+)|\bnot .*")
 _SOURCE = re.compile(r"(?<!\S)(?:-[is]|iif(?:name)?|saddr) (?:\{[^}]*\}|\S+)")
 _DESTINATION = re.compile(r"(?<!\S)(?:-[od]|oif(?:name)?|daddr) (?:\{[^}]*\}|\S+)")
 _NOT_TO_DEVICE = re.compile(r'! -o \S+|oif(name)? != "\S+')
-_ACCEPTS = re.compile(r"(-j ACCEPT|\baccept)\s*$")
-_REFUSES = re.compile(r"-j (DROP|REJECT)\b|(?<!\S)(drop\s*$|reject\b)")
-_OBSERVES = re.compile(r"-j (NF)?LOG\b|^-A (?!.* -[jg] )|\b(counter|log)\s*$")
-_MASQUERADES = re.compile(r"(-j MASQUERADE|\bmasquerade)\s*$")
-_SNAT = re.compile(r"-j (MASQUERADE|SNAT)\b|\b(masquerade|snat)\b")
+_CONTAINERS_PORT = re.compile(r"veth[0-9a-f]{7}|(v|ve|vet|veth[0-9a-f]*)\*")
+# Only a space ends a word, because a chain may have a name like LOG-DROP.
+_ACCEPTS = re.compile(r"(?<!\S)(?<!-[jg] )(-j ACCEPT|accept)\s*$")
+_REFUSES = re.compile(r"(?<!\S)(-j (DROP|REJECT)|drop\s*$|reject)(?!\S)")
+_OBSERVES = re.compile(r"-j (NF)?LOG(?!\S)|^-A (?!.* -[jg] )|^(?!-A )(.* )?(counter|log)\s*$")
+_MASQUERADES = re.compile(r"(?<!\S)(?<!-[jg] )(-j MASQUERADE|masquerade)\s*$")
+_SNAT = re.compile(r"(?<!\S)(-j (MASQUERADE|SNAT)|masquerade|snat)(?!\S)")
 _CHANGES = re.compile(
-    r"-j (?!(ACCEPT|DROP|REJECT|RETURN|LOG|NFLOG)\b)|(?<!-m) (set|dup|fwd|notrack|tproxy)\b(?!-)"
+    r"-j (?!(ACCEPT|DROP|REJECT|RETURN|LOG|NFLOG)(?!\S))|(?<!-m) (set|dup|fwd|notrack|tproxy)\b(?!-)"
 )
 _ONLY_LEADS_ON = re.compile(r"(\b(jump|goto) \S+|\breturn|-j RETURN)$")
+_TO_GROUP = "replace it by a security group, which sees traffic within a network"
+_TO_DOCKER_USER = "move it to DOCKER-USER, because Plait accepts its packets right behind Docker's jumps"
 _ZONES = re.compile(r"_(ZONES|POLICIES)")
 """The chains in which firewalld chooses a device's zone."""
 
@@ -132,6 +147,10 @@ class Names:
         """Whether conditions choose only the bridge, or addresses of its subnet."""
         return names_device(text, self._subnet.bridge) or any(map(self._before.covers, _prefixes(text)))
 
+    def singles_out(self, text: str) -> bool:
+        """Whether conditions name only a part of the subnet."""
+        return any(self._before.covers(prefix) and prefix != self._before for prefix in _prefixes(text))
+
     def _is_lost(self, prefix: Span) -> bool:
         return prefix.overlaps(self._before) and not prefix.covers(self._after)
 
@@ -163,9 +182,11 @@ class TableSearch:
         for line in table.declarations:
             if "device" in line and self._subnet.bridge in re.findall(r"[\w.-]+", line) and self._is_bridge:
                 yield Mention(line, may_open=" hook " in line)
+        lost = dict(self._lost_refusals()) if self._is_bridge else {}
+        yield from (Mention(rule, True, remedy) for rule, remedy in lost.items())
         hooks: dict[str, set[str]] = {}
         for base in (chain for chain in table.chains.values() if chain.hook):
-            for name in self._reached([base.name]):
+            for name in reached(table, [base.name]):
                 hooks.setdefault(name, set()).add(base.hook if base.kind == "filter" else base.kind)
         for chain in table.chains.values():
             candidates = *chain.index.candidates(self._out), *chain.index.candidates(self._into)
@@ -175,8 +196,87 @@ class TableSearch:
             ):
                 numbers.update(range(len(chain.rules)))  # Each rule of an address list needs its twin.
             for number in sorted(numbers):
-                if mention := self._of_rule(chain, number, hooks.get(chain.name, set())):
+                mention = self._of_rule(chain, number, hooks.get(chain.name, set()))
+                if mention and mention.rule not in lost:
                     yield mention
+
+    def _lost_refusals(self) -> Iterator[tuple[str, str]]:
+        """Yield each refusal that the network's packets will not meet any more, and its remedy."""
+        table, subnet = self._table, self._subnet
+        within = replace(self._out, departure=subnet.bridge, destination=subnet.prefix)
+        for base in (chain for chain in table.chains.values() if chain.hook and chain.kind == "filter"):
+            if table.name.startswith("bridge "):
+                refusals = self._refusals(base, Packet(version=None, states=None))
+                yield from ((found.rule, _TO_GROUP) for found in refusals if self._is_for_ports(found))
+            elif base.hook in ("prerouting", "forward", "postrouting"):
+                yield from ((found.rule, _TO_DOCKER_USER) for found in self._passed_by(base))
+                for refusal in self._refusals(base, within):
+                    if rule := self._between_containers(refusal):
+                        yield rule, _TO_GROUP
+
+    def _refusals(self, base: Chain, packet: Packet) -> Iterator[Decision]:
+        """Yield the operator's possible refusals, outside Docker's chains."""
+        for decision in decisions(self._table, base, packet):
+            is_own = decision.verdict != ACCEPT and not is_dockers(decision.chain.name)
+            if is_own and not is_written_by_docker(self._table, decision.rule, self._bridges):
+                yield decision
+
+    def _passed_by(self, base: Chain) -> Iterator[Decision]:
+        """Yield the refusals between the places where Plait and Docker accept egress."""
+        bridge = self._subnet.bridge
+        of_docker = f"-A FORWARD -i {bridge} ! -o {bridge} -j ACCEPT"
+        if of_docker in base.rules and (start := behind_docker(self._table, base)) is not None:
+            between = range(start, base.rules.index(of_docker))
+            yield from (refusal for refusal in self._refusals(base, self._out) if refusal.number in between)
+
+    def _is_for_ports(self, refusal: Decision) -> bool:
+        """Whether a refusal of frames is not limited to other devices than the bridge and its ports."""
+        positive = " ".join(_NEGATED.sub("", text) for _, text in self._way_to(refusal))
+        devices = [found[2] for found in _DEVICE.finditer(positive)]
+        is_named = any(map(_CONTAINERS_PORT.fullmatch, devices)) or names_device(
+            positive, self._subnet.bridge
+        )
+        return is_named or not devices
+
+    def _between_containers(self, refusal: Decision) -> str | None:
+        """Return the rule by which a refusal's path has named both ends, or one container as the goal."""
+        names, is_from, is_to = self._names, False, False
+        is_for_all_clients = not any(condition.is_selective for condition in refusal.conditions)
+        for rule, text in self._way_to(refusal):
+            sources, destinations = _ends(_NEGATED.sub("", text))
+            also_excepted = _ends(text.replace("!= ", ""))
+            is_from |= names.is_inside(sources) or names.singles_out(also_excepted[0])
+            is_to |= names.is_inside(destinations) or names.singles_out(also_excepted[1])
+            if (is_from and is_to) or (is_for_all_clients and names.singles_out(destinations)):
+                return rule
+        return None
+
+    def _way_to(self, decision: Decision) -> Iterator[tuple[str, str]]:
+        """Yield each rule of a decision's path, and its text `with_sets`."""
+        for name, number in decision.path:
+            rule = self._table.chains[name].rules[number]
+            yield rule, with_sets(self._table, rule, self._sets)
+
+    @cached_property
+    def _behind_docker(self) -> dict[str, int]:
+        """By chain, the number of the first rule that Plait's packets don't reach."""
+        table, ends = self._table, dict[str, int]()
+        ahead: list[str] = []
+        behind: list[str] = []
+        for base in (chain for chain in table.chains.values() if chain.hook):
+            end = behind_docker(table, base) if base.hook == "forward" else None
+            if end is not None:
+                ends[base.name] = end
+            for number, target in jumps(base):
+                (ahead if end is None or number < end else behind).append(target)
+        return ends | dict.fromkeys(set(reached(table, behind)).difference(reached(table, ahead)), 0)
+
+    @cached_property
+    def _for_later_packets(self) -> set[tuple[str, int]]:
+        """The places of the rules that lead to `moves.later_refusals`."""
+        return {
+            place for refusal in moves.later_refusals(self._table, self._subnet) for place in refusal.path
+        }
 
     def _of_rule(self, chain: Chain, number: int, hooks: set[str]) -> Mention | None:
         """`hooks`: those of the filters that lead to the chain, and the kinds of other such chains."""
@@ -188,7 +288,14 @@ class TableSearch:
         text = with_sets(self._table, rule, self._sets)
         if self._is_bridge and (mention := self._only_on_bridges(chain, rule, text, hooks)):
             return mention
-        if not self._names.are_in(text) or self._holds(chain, number, text, hooks):
+        if not self._names.are_in(text):
+            return None
+        # firewalld itself names each bridge in its zones, which Docker's packets pass by, too.
+        if number >= self._behind_docker.get(chain.name, len(chain.rules)) and not _ZONES.search(chain.name):
+            effects = self._effects([rule]) | self._own_effect(rule)
+            if any(_REFUSES.search(effect) or _CHANGES.search(effect) for effect in effects):
+                return Mention(rule, not self._only_loses_access(text, hooks), _TO_DOCKER_USER)
+        if self._holds(chain, number, text, hooks):
             return None
         remedy = self._names.remedy(text)
         if not self._names.are_in(without_comments(rule)):
@@ -202,13 +309,7 @@ class TableSearch:
                 return None
             remedy = "replace it by a rule in DOCKER-USER, because that chain is for Docker's bridges"
             return Mention(rule, not self._only_loses_access(text, hooks), remedy)
-        positive = _NEGATED.sub("", text)
-        is_from, is_to = (
-            self._names.is_inside(" ".join(end.findall(positive))) for end in (_SOURCE, _DESTINATION)
-        )
-        is_for_frames = self._table.name.startswith("bridge ") and chain.hook and not _DEVICE.search(text)
-        if _REFUSES.search(text) and (is_for_frames or (is_from and is_to and "forward" in hooks)):
-            return Mention(rule, True, "replace it by a security group, which sees traffic within a network")
+        is_from, is_to = map(self._names.is_inside, _ends(_NEGATED.sub("", text)))
         is_general = not re.search(r"dport|dst|state|status|ctdir|direction", text)
         overrides_docker = hooks == {"forward"} and "DOCKER" in self._table.chains and _ACCEPTS.search(text)
         if is_to and not is_from and is_general and overrides_docker:
@@ -225,7 +326,8 @@ class TableSearch:
             is_egress = not names.are_in(_SOURCE.sub("", text)) and not names.are_negated_in(text)
             if not names.are_in(text) or (is_egress and _MASQUERADES.search(text)):
                 return True
-        if hooks and hooks <= {"input", "forward"} and self._is_compared(rule, text):
+        is_compared = hooks and hooks <= {"input", "forward"} and self._is_compared(rule, text)
+        if is_compared and (chain.name, number) not in self._for_later_packets:
             return True
         if _ZONES.search(chain.name) and not _REFUSES.search(text):
             of_successor = [other for other in chain.rules if names_device(other, self._subnet.device)]
@@ -262,8 +364,8 @@ class TableSearch:
 
     def _effects(self, rules: Iterable[str]) -> set[str]:
         """Return the rules that do something in the chains that these rules lead to."""
-        reached = self._reached(target for rule in rules for target in targets(rule))
-        return {effect for rule in self._rules_of(reached) for effect in self._own_effect(rule)}
+        chains = reached(self._table, (target for rule in rules for target in targets(rule)))
+        return {effect for rule in self._rules_of(chains) for effect in self._own_effect(rule)}
 
     def _own_effect(self, rule: str) -> set[str]:
         text = without_comments(rule).strip()
@@ -278,12 +380,10 @@ class TableSearch:
         for chain in (self._table.chains[name] for name in names):
             yield from (chain.rules[number] for number, _ in chain.index.candidates(Packet()))
 
-    def _reached(self, first: Iterable[str]) -> list[str]:
-        chains = self._table.chains
-        names = [name for name in first if name in chains]
-        for name in names:
-            names += (target for _, target in jumps(chains[name]) if target in chains and target not in names)
-        return names
+
+def _ends(text: str) -> tuple[str, str]:
+    """Return a rule's conditions on the source, and those on the destination."""
+    return " ".join(_SOURCE.findall(text)), " ".join(_DESTINATION.findall(text))
 
 
 def _is_device(pattern: str, device: str) -> bool:

@@ -84,6 +84,19 @@ def differences(tables: Iterable[Table], subnet: Subnet) -> Iterator[Difference]
             yield from found
 
 
+def later_refusals(table: Table, subnet: Subnet) -> Iterator[Decision]:
+    """Yield today's refusals that `differences` misses, because no first packet meets them."""
+    for hook, (packet, *_) in compared_packets(subnet):
+        lasting = frozenset(packet.states or ()) - {"new"}
+        later = [lasting | {state} for state in ("established", "related", "invalid")]
+        for base in table.at(hook):
+            compared = {decision.position for decision in _of_operator(table, base, packet)}
+            for states in (*later, frozenset({"established", "reply"})):
+                for decision in _of_operator(table, base, replace(packet, states=states)):
+                    if decision.verdict != ACCEPT and decision.position not in compared:
+                        yield decision
+
+
 def has_dockers_rules(tables: Iterable[Table], version: int | None, bridge: str = "") -> bool:
     """Whether Docker keeps rules for an IP version. Its chains may be old, so they must name `bridge`."""
     for table in (table for table in tables if version in table.versions):

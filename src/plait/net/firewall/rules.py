@@ -57,6 +57,12 @@ class Decision(NamedTuple):
         return self.position[0]
 
     @property
+    def path(self) -> list[tuple[str, int]]:
+        """The chain's name and the number of each jump to the rule, and of the rule. A policy has none."""
+        steps = zip((*self.callers, self.chain), self.position, strict=True)
+        return [(chain.name, number) for chain, number in steps if number < len(chain.rules)]
+
+    @property
     def is_certain(self) -> bool:
         return not self.conditions and not self.unless
 
@@ -121,6 +127,15 @@ def jumps(chain: Chain) -> Iterator[tuple[int, str]]:
     for number, _ in chain.index.candidates(Packet()):
         for target in targets(chain.rules[number]):
             yield number, target
+
+
+def reached(table: Table, starts: Iterable[str]) -> list[str]:
+    """Return those of these names that are chains, and all chains that they lead to."""
+    chains = table.chains
+    names = [name for name in starts if name in chains]
+    for name in names:
+        names += (target for _, target in jumps(chains[name]) if target in chains and target not in names)
+    return names
 
 
 def place_ahead(table: Table, refusal: Decision) -> tuple[Chain, tuple[int, ...]]:

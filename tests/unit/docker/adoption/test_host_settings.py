@@ -3,9 +3,22 @@
 import random
 
 import pytest
-from tests.unit.docker.adoption.servers import checked, iptables, nft, obstacle, publishing, server, verdict
+from tests.unit.docker.adoption.servers import (
+    checked,
+    iptables,
+    nft,
+    obstacle,
+    planned,
+    publishing,
+    server,
+    verdict,
+)
+from tests.unit.docker.adoption.test_checks import adopted
 from tests.unit.docker.adoption.test_planner import bridge
 
+from plait.docker.adoption.adopting import check_kernel
+from plait.docker.adoption.facts import Kernel
+from plait.net.firewall.listing import of_nft
 from plait.net.inventory import Inventory
 
 FILTER = (
@@ -26,6 +39,8 @@ NAT = (
 NO_MAIL = "PREROUTING -i br-+ -p tcp -m tcp --dport 25 -j DROP"
 TWIN = NO_MAIL.replace("br-+", "plait-host")
 SNAT = "POSTROUTING -s 172.18.0.0/16 ! -o br-web -j SNAT --to-source 192.0.2.51"
+LATER = "-m conntrack --ctstate ESTABLISHED"
+CLOSED_BRIDGES = "table bridge own {\nchain all {\ntype filter hook forward priority 0; policy drop;\n}\n}"
 SETS = {
     ("inet own", "old"): '{ "br-web" }',
     ("inet own", "both"): '{ "br-web", "plait-host" }',
@@ -35,6 +50,11 @@ SETS = {
 
 def with_docker(*rules):
     return iptables("filter", *rules, *FILTER)
+
+
+def behind_jumps(*rules):
+    """Plait accepts its packets ahead of these rules, and Docker behind them."""
+    return iptables("filter", *FILTER[:3], *rules, *FILTER[3:])
 
 
 def plan_for(*tables, **flags):
@@ -82,6 +102,30 @@ OPENING = [
     nft('ingress device "br-web"', "drop", family="netdev"),
     nft("forward", "tcp dport 25 drop", family="bridge"),
     firewalld("PRE_docker -j MARK --set-xmark 0x1/0xffffffff"),
+    behind_jumps("FORWARD -i br-web -o eth0 -j DROP"),
+    behind_jumps("FORWARD -i br-web -o eth0 -j DROP", "FORWARD -i plait-host -o eth0 -j DROP"),
+    behind_jumps("FORWARD -j own", "own -i br-web -j DROP", "own -i plait-host -j DROP"),
+    behind_jumps("FORWARD -p tcp -m tcp --dport 25 -j DROP"),
+    iptables("filter", *FILTER, "FORWARD -o br-web -j own", "FORWARD -o plait-host -j own", "own -j DROP"),
+    iptables("filter", *FILTER, "FORWARD -j own", "own -i eth0 -o br-web -j DROP"),
+    iptables("nat", "PREROUTING -i wg0 -j own", "own -m addrtype --dst-type LOCAL -j DOCKER", *NAT[1:]),
+    iptables("raw", "PREROUTING -i br-web -j LOG-DROP", "LOG-DROP -j DROP"),
+    iptables("raw", "PREROUTING ! -i br-web -j DROP-NOT", "DROP-NOT -j ACCEPT"),
+    nft("prerouting", 'iifname "br-web" jump drop-and-log'),
+    nft("output", 'oifname "br-web" jump never-accept'),
+    nft("postrouting", 'iifname "br-web" jump no-masquerade', kind="nat"),
+    with_docker("DOCKER-USER ! -s 172.18.0.2/32 -d 172.18.0.3/32 -j DROP"),
+    with_docker("DOCKER-USER -s 172.18.0.2/32 ! -d 172.18.0.3/32 -j DROP"),
+    with_docker("DOCKER-USER -s 172.18.0.2/32 -j RETURN", "DOCKER-USER -d 172.18.0.3/32 -j DROP"),
+    with_docker("DOCKER-USER -s 172.18.0.2/32 -d 172.18.0.3/32 -j LOGDROP", "LOGDROP -j DROP"),
+    with_docker("DOCKER-USER -s 172.18.0.2/32 -j own", "own -d 172.18.0.0/16 -j DROP"),
+    iptables("raw", "PREROUTING -s 172.18.0.2/32 -d 172.18.0.3/32 -j DROP"),
+    *of_nft(CLOSED_BRIDGES),
+    nft("forward", 'iifname "veth*" tcp dport 25 drop', family="bridge"),
+    nft("forward", 'iifname != "eth1" jump {', "drop", "}", family="bridge"),
+    with_docker("DOCKER-USER -i br-web -j own", f"own {LATER} -m string --string x --algo bm -j DROP"),
+    with_docker(f"DOCKER-USER {LATER} -j own", "own -i br-web -j DROP"),
+    with_docker("INPUT -i br-web -j own", "own -m conntrack --ctstate NEW -j RETURN", "own -j DROP"),
 ]
 CLOSING = [
     with_docker("INPUT -i br-web -j ACCEPT", "INPUT -j DROP"),
@@ -107,6 +151,24 @@ HOLDING = [
     nft("prerouting", 'iifname { "br-web", "plait-host" } tcp dport < 1024 drop', "iifname @both drop"),
     nft("postrouting", 'iifname "br-*" masquerade', kind="nat"),
     firewalld(),
+    with_docker("DOCKER-USER -i br-web -j own", "DOCKER-USER -i plait-host -j own", f"own {LATER} -j DROP"),
+    with_docker("DOCKER-USER -d 172.18.0.3/32 -i eth0 -j DROP"),
+    with_docker("DOCKER-USER -d 172.18.0.3/32 -m set --match-set bans src -j DROP"),
+    with_docker("DOCKER-USER -s 172.18.0.0/16 -p udp -m udp --dport 53 -j REJECT"),
+    with_docker(
+        "DOCKER-USER -s 172.16.0.0/12 -j RETURN",
+        "DOCKER-USER -d 172.16.0.0/12 -j ufw-docker-logging-deny",
+        "ufw-docker-logging-deny -j DROP",
+    ),
+    iptables(
+        "filter",
+        *FILTER,
+        "FORWARD -j FORWARD_ZONES",
+        "FORWARD -j REJECT",
+        "FORWARD_ZONES -i br-web -g FWD_docker",
+        "FWD_docker -j ACCEPT",
+    ),
+    nft("forward", 'iifname "vnet0" jump {', "drop", "}", family="bridge"),
 ]
 
 
@@ -191,9 +253,16 @@ def test_routing_and_traffic_control_for_the_bridge_are_obstacles(settings, name
     assert named in obstacle(plan) if named else verdict(plan) == "silent"
 
 
-def test_a_move_only_warns_of_settings_that_it_cannot_read():
+@pytest.mark.parametrize(("egress", "expected"), [("warn", "refused"), (None, "warned")])
+def test_unread_settings_refuse_a_move_but_no_undo(egress, expected):
     host = Inventory(tables=[with_docker()], failures=["nft: 1"])
-    assert verdict(checked(server(), host, egress="warn")) == "warned"
+    assert verdict(checked(server(), host, egress=egress)) == expected
+
+
+def test_a_move_that_replaces_no_bridge_only_warns_of_unread_settings():
+    plan = planned(server())
+    check_kernel(plan, adopted(), Kernel(Inventory(failures=["nft: 1"])), egress="warn")
+    assert verdict(plan) == "warned"
 
 
 @pytest.mark.parametrize(
