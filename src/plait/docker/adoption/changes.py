@@ -4,7 +4,7 @@ Compose can't change an adopted network, so `plait docker move` compares the who
 the files leave open stays as it is: a subnet, a gateway, the name in Plait, a default of the daemon.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from msgspec.structs import replace
@@ -40,6 +40,24 @@ def applied(
         options={key: value for key, value in has.options.items() if key in kept} | files.options,
         has_ipv4=has_ipv4,
         has_ipv6=has_ipv6,
+    )
+
+
+def named_by(files: NetworkDefinition) -> tuple[str, ...]:
+    """Return the options of the files, and their switches that are not at Compose's default."""
+    switches = {"internal": files.is_internal, _IPV4: not files.has_ipv4, _IPV6: files.has_ipv6}
+    return tuple(sorted({*files.options, *(name for name, is_set in switches.items() if is_set)}))
+
+
+def inherited(
+    has: NetworkDefinition, of_files: Collection[str], defaults: NetworkDefinition
+) -> NetworkDefinition:
+    """Return the daemon's `defaults` with the settings of a network that are not `of_files`."""
+    return replace(
+        defaults,
+        options=defaults.options | {key: value for key, value in has.options.items() if key not in of_files},
+        has_ipv4=has.has_ipv4 or _IPV4 in of_files,
+        has_ipv6=defaults.has_ipv6 or _IPV6 not in of_files,
     )
 
 

@@ -2,6 +2,7 @@
 
 Rule 1: networks of two hosts become one only by consent, never by their names alone.
 Rule 2: no two networks of this host overlap afterwards, but for a moved project's and another one's bridge.
+Rule 3: a move ends only the settings that this host's files have given, and opens no bridge.
 """
 
 import random
@@ -60,6 +61,7 @@ class Planner:
         """The project of `provide`. Its move only warns of losses that open nothing."""
         self._changed: dict[str, NetworkDefinition] = {}
         """The bridges that its files define differently, as they define them."""
+        self._of_files = {name: adoption.of_files for name, adoption in server.adoptions.items()}
         self._chance = random.Random(server.host)
         """A dry run names the same subnets as the real one, so that a firewall can be prepared."""
         self._after = {name: adoption.wanted for name, adoption in server.adoptions.items()}
@@ -100,6 +102,7 @@ class Planner:
     def provide(self, project: str, networks: Mapping[str, NetworkDefinition | None]) -> None:
         """Give a Compose project its networks; None stands for an external one."""
         self._moved = project
+        self._of_files |= {name: changes.named_by(files) for name, files in networks.items() if files}
         found = {name: self._of_project(project, name, defined) for name, defined in networks.items()}
         # Joins come first, because they may renumber the others.
         for name in sorted(networks, key=lambda name: (found[name] is None, name)):
@@ -310,6 +313,7 @@ class Planner:
         if former is not None and former.is_on_plait and not earlier and (own := self._own_network(name)):
             former = replace(former, network=own.network.id)
         adoption = replace(adoption, swap=replace(adoption.swap or Swap(), former=former))
+        adoption = replace(adoption, of_files=self._of_files.get(name, ()))
         if action == "change" and adoption.swap and name in self.server.networks:
             adoption = replace(adoption, swap=replace(adoption.swap, outdated=self.server.networks[name].id))
         self.plan.steps.append(_step(self.server, action, adoption))
@@ -333,6 +337,8 @@ class Planner:
         if name not in self._after:
             return
         has = self._bridge(name)
+        if present is not None and present.definition.driver == BRIDGE:
+            files = self._as_closed_as(has, files)
         wanted = self._as_in_files(has, files, own)
         if not (differences := changes.differences(has, wanted)):
             return
@@ -347,6 +353,26 @@ class Planner:
             self._make_room(wanted, "choose another subnet")
         self.plan.note([f"the files change network {name!r} ({differences})"])
 
+    def _as_closed_as(self, bridge: NetworkDefinition, files: NetworkDefinition) -> NetworkDefinition:
+        """Return the files without the options that would open a bridge in force. Raises Invalid."""
+        for option, value in bridge.options.items():
+            if options.is_unsupported(option, value) and files.options.get(option) != value:
+                raise Invalid(
+                    f"its bridge has {option}={value}", "to end that, run 'docker compose down' first"
+                )
+        address = bridge.options.get(options.HOST_BINDING, EVERY_ADDRESS[4])
+        others = [
+            key
+            for key in (options.HOST_BINDING, options.LISTEN)
+            if files.options.get(key, address) != address
+        ]
+        if address == EVERY_ADDRESS[4] or not others:
+            return files
+        self.plan.note(
+            [f"network {bridge.name!r} keeps its published ports at {address} until the next move"]
+        )
+        return replace(files, options=files.options | dict.fromkeys(others, address))
+
     def _as_in_files(
         self, has: NetworkDefinition, files: NetworkDefinition, own: ClusterNetwork | None
     ) -> NetworkDefinition:
@@ -356,13 +382,22 @@ class Planner:
         if address != EVERY_ADDRESS[4] and named.isdisjoint((options.HOST_BINDING, options.LISTEN)):
             problem = f"network {has.name!r} keeps its published ports at {address}"
             self.plan.note([Message(problem, f"to change that, set {options.HOST_BINDING} in the files")])
-        if own is None or self._is_replaceable(own):
+        of_files = self.server.adoptions[has.name].of_files if has.name in self.server.adoptions else ()
+        if has.is_internal and not files.is_internal and "internal" not in of_files:
+            problem = f"network {has.name!r} stays internal, unlike in the files"
+            self.plan.note([Message(problem, f"to open it, {_RENAME}")])
+            files = replace(files, is_internal=True)
+        if own is None:
             return changes.applied(has, files, self.server.defaults)
-        for option in sorted(has.options.keys() - {*files.options, options.NETWORK, _PROJECT}):
+        is_shared = not self._is_replaceable(own)
+        kept = has if is_shared else changes.inherited(has, of_files, self.server.defaults)
+        wanted = changes.applied(has, files, kept)
+        for option in sorted(wanted.options.keys() - {*files.options, options.NETWORK, _PROJECT}):
             if is_ours(option):
-                problem = f"the shared network {has.name!r} keeps the option {option}, which the files lack"
+                problem = f"network {has.name!r} keeps the option {option}, which the files lack"
                 self.plan.note([Message(problem, f"to end it, {_RENAME}")])
-        wanted = changes.applied(has, files, has)
+        if not is_shared:
+            return wanted if kept.has_ipv4 else changes.applied(has, replace(files, has_ipv4=False), kept)
         if changes.conflicts(own, files):
             return wanted
         return replace(wanted, pools=has.pools, has_ipv4=has.has_ipv4)

@@ -67,6 +67,8 @@ class Adoption(msgspec.Struct, frozen=True, kw_only=True):
     network: str = ""
     is_made: bool = False
     swap: Swap | None = None
+    of_files: tuple[str, ...] = ()
+    """The settings that a move has taken from this host's files. Only these end when the files lack them."""
 
     @property
     def name(self) -> str:

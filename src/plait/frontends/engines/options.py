@@ -147,6 +147,11 @@ def is_for_driver(name: str) -> bool:
     return is_ours(name) or name.startswith(_DOCKERS)
 
 
+def is_unsupported(name: str, value: str) -> bool:
+    """Whether an option restricts the containers of a bridge in a way that Plait does not follow."""
+    return name in _RESTRICTING and value.lower() not in _RESTRICTING[name][0]
+
+
 def may_filter(label: str) -> bool:
     """Whether a label of a network may be meant as the option that filters its containers."""
     return is_ours(label) and _OPTIONS.get(label, ("groups",))[0] == "groups"
@@ -163,7 +168,7 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
     """Raises Invalid for an unknown option or a value that can't be."""
     wanted: dict[str, Any] = {}
     for name, value in options.items():
-        if name in _RESTRICTING and str(value).lower() not in _RESTRICTING[name][0]:
+        if is_unsupported(name, str(value)):
             raise Invalid(f"option {name}={value} can't be followed", _RESTRICTING[name][1])
         if name not in _OPTIONS and name.startswith(_DOCKERS):
             if name not in _RESTRICTING and (meant := misspelt(name, [*_OPTIONS, *_RESTRICTING])):

@@ -29,7 +29,7 @@ OF_ADDRESSES = [
 OF_ALL_HOSTS = [*OF_ADDRESSES, {"options": {MTU: "1300"}}]
 
 
-def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, **facts):
+def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, of_files=(), is_here=True, **facts):
     """Return h1's plan for changed files."""
     dockers = [
         DockerNetwork(
@@ -47,8 +47,9 @@ def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, **facts):
     present, adoptions = bridge, {}
     if "h1" in adopted_on:
         present = replace(bridge, driver="plait", options=bridge.options | {"plait.network": "web"})
-        adoptions["web"] = Adoption(bridge=bridge, wanted=present, network="n")
-    server = Server(host="h1", networks={"web": PresentNetwork(ID, present)}, adoptions=adoptions, **facts)
+        adoptions["web"] = Adoption(bridge=bridge, wanted=present, network="n", of_files=of_files)
+    networks = {"web": PresentNetwork(ID, present)} if is_here else {}
+    server = Server(host="h1", networks=networks, adoptions=adoptions, **facts)
     planner = Planner(server, Cluster({"n": network} if dockers else {}, {("default", "closed")}))
     planner.provide("shop", {"web": replace(FILES, **change)})
     return planner.plan
@@ -63,7 +64,7 @@ def test_a_change_is_applied_once_and_can_be_taken_back(change, adopted_on):
     assert (wanted.is_internal, wanted.pools) == (bridge.is_internal, bridge.pools)
     assert bridge.options.items() <= wanted.options.items()
     assert plan(change, bridge=bridge).steps == []
-    assert len(plan({}, bridge=bridge).steps) == ("pools" not in change)
+    assert len(plan({}, bridge=bridge, of_files=step.adoption.of_files).steps) == ("pools" not in change)
 
 
 @pytest.mark.parametrize("change", OF_ONE_HOST, ids=str)
@@ -123,3 +124,42 @@ def test_another_project_s_network_and_another_host_s_option_stay_with_a_warning
     assert foreign.steps == shared.steps == []
     assert "is not this project's" in foreign.warnings[0]
     assert "keeps the option plait.groups" in shared.warnings[0]
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        *OF_ONE_HOST[:2],
+        {"options": {MTU: "1300"}},
+        {"has_ipv6": True, "pools": (*BRIDGE.pools, AddressPool("fd00::/64"))},
+        {"has_ipv4": False, "has_ipv6": True, "pools": (AddressPool("fd00::/64"),)},
+    ],
+    ids=str,
+)
+def test_an_inherited_setting_stays_when_the_other_host_has_left(setting):
+    (join,) = plan({}, bridge=replace(BRIDGE, **setting), adopted_on=["h2"], is_here=False).steps
+    assert replace(join.adoption.bridge, **setting) == join.adoption.bridge
+    alone = plan({}, bridge=join.adoption.bridge, of_files=join.adoption.of_files)
+    assert (alone.steps, alone.obstacles) == ([], [])
+
+
+def test_an_internal_bridge_stays_internal_at_the_first_move_and_the_next():
+    (step,) = plan({}, bridge=replace(BRIDGE, is_internal=True), adopted_on=()).steps
+    assert step.adoption.wanted.is_internal
+    later = plan({}, bridge=step.adoption.bridge, of_files=step.adoption.of_files)
+    assert (later.steps, "stays internal" in later.warnings[0]) == ([], True)
+
+
+@pytest.mark.parametrize("name", ["enable_icc", "enable_ip_masquerade"])
+def test_a_bridge_s_restriction_refuses_the_move_whatever_the_files_say(name):
+    option = f"com.docker.network.bridge.{name}"
+    for given in ({}, {option: "true"}, {option: "false"}):
+        result = plan({"options": given}, bridge=replace(BRIDGE, options={option: "false"}), adopted_on=())
+        assert f"{name}=false" in str(result.obstacles[0])
+
+
+@pytest.mark.parametrize("option", [HOST_BINDING, "plait.listen"])
+def test_a_first_move_publishes_a_bridge_s_ports_at_no_other_address(option):
+    bridge = replace(BRIDGE, options={HOST_BINDING: "127.0.0.1"})
+    (step,) = plan({"options": {option: "0.0.0.0"}}, bridge=bridge, adopted_on=()).steps
+    assert step.adoption.wanted.options[option] == "127.0.0.1"
