@@ -50,15 +50,16 @@ def plan_move(project: Project, cluster: ClusterFacts, resolver: Resolver, reque
     planned += steps.stop(stale)
     if bridges:
         planned.append(steps.RemoveNetworks(bridges))
-    planned += steps.recreate(stale)
+    planned += steps.recreate(project, stale)
     if planned or not planner.is_deployed(project, decision.started):
         recreated = project.containers_of(decision.started)
         if not project.files.before.restarts:
             # An interrupted move has recreated those that have never run.
             recreated = [container for container in recreated if container in stale or not container.has_run]
-        planned += planner.start(project, decision, scales=steps.scales(recreated))
+        planned += planner.start(project, decision, scales=steps.scales(project, recreated))
     if noted:
         planned.append(steps.WriteFiles(texts))
+    planned = planner.noting_first_move(project, decision, planned, texts)
 
     is_new_split = decision.here != cluster.stored.services_of(cluster.host)
     warnings = list(file_warnings(project.files, texts, is_new_split=is_new_split, needs_file=True))

@@ -44,6 +44,8 @@ class Decision:
     started: set[str]
     """Those of them that Compose is to start or to deploy."""
     is_first: bool
+    deploys: bool
+    """Whether the `started` follow the files. A repeated first move deploys, or a failed start would last."""
     warnings: list[str]
 
     @property
@@ -89,12 +91,14 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
     obstacles.check_split(config, here)
 
-    is_first = has_bridge or not (host in stored.hosts or before.project)
+    unfinished = before.first_starts(host)
+    is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
     wanted = here & (project.wanted | request.named)
     started = set(wanted) if request.starts else set()
-    if is_first and project.running & here:
+    if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
-        started.difference_update(services_of(c for c in project.own if c.has_run or not c.state.error))
+        spared = services_of(c for c in project.own if c.has_run or not c.state.error)
+        started -= set(spared).difference(unfinished or ())
     warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
     if behind := " ".join(services_of(project.in_renamed_networks(wanted - started))):
         command = f"docker compose up -d --force-recreate {behind}"
@@ -107,6 +111,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         wanted=wanted,
         started=started,
         is_first=is_first,
+        deploys=not is_first or (unfinished is not None and not has_bridge),
         warnings=warnings,
     )
 

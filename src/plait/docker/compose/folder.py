@@ -27,6 +27,7 @@ _HEADER = "# 'plait docker move' wrote this file for this host. Run it again whe
 _FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "
 _UNDO = "# An unfinished --undo starts:"
 _RESTARTS = "# An unfinished move restarts:"
+_FIRST = "# An unfinished first move on "
 _INDENTED = rf"^ COMPOSE_FILE=.*{re.escape(OVERRIDE_FILE)}'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
 _COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
 _BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
@@ -66,6 +67,17 @@ class Texts(NamedTuple):
 
     def with_restarts(self, services: Sequence[str]) -> "Texts":
         return Texts(f"{self.override}{_RESTARTS} {' '.join(services)}\n", self.env) if services else self
+
+    def first_starts(self, host: str) -> list[str] | None:
+        """Return the services that a host's unfinished first move is to start; None if none has begun."""
+        line = re.search(rf"^{_FIRST}{re.escape(host)} starts:(.*)", self.override, re.MULTILINE)
+        return line[1].split() if line else None
+
+    def with_first_starts(self, host: str, services: Sequence[str]) -> "Texts":
+        """The note names its host, because users copy folders."""
+        rest = re.sub(rf"\n{_FIRST}.*", "", self.override).rstrip("\n") or _HEADER + _EMPTY
+        note = " ".join((f"{_FIRST}{host} starts:", *services))
+        return Texts(f"{rest}\n{note}\n", self.env)
 
     @property
     def has_lines(self) -> bool:

@@ -4,6 +4,7 @@ Rule 1: all checks, pulls and builds come before the first container stops.
 Rule 2: the steps follow from the present state, so a repeated command finishes an interrupted one.
 Rule 3: the containers that leave are gone before a network joins another host's. Otherwise a second database
 would answer to the name of the first.
+Rule 4: the override file notes a first move until its last step. Otherwise a deployment would finish it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -74,6 +75,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     planned += steps.restore_policies(project, decision.touched)
     if planned or not is_deployed(project, decision.started):
         planned += start(project, decision, scales={})
+    planned = noting_first_move(project, decision, planned, texts)
 
     is_new_split = decision.here != cluster.stored.services_of(cluster.host)
     warnings = list(
@@ -82,6 +84,23 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     if not networks.has_host_uplink:
         warnings.append("egress and published ports need an external network: 'plait host-uplink enable'")
     return as_plan(decision, planned, texts, warnings)
+
+
+def noting_first_move(project: Project, decision: Decision, planned: list[Step], texts: Texts) -> list[Step]:
+    """Return the steps under rule 4. A host without containers has nothing that a deployment would change."""
+    if not (decision.is_first and project.containers_of(decision.here)):
+        return planned
+    files, host, started = project.files, decision.placement.host, sorted(decision.started)
+    noted: list[Step] = [step for step in planned if isinstance(step, steps.FetchImage)]
+    noted += steps.write(project, steps.WriteFiles(files.before.with_first_starts(host, started), "begin"))
+    for step in planned:
+        if isinstance(step, steps.WriteFiles):
+            meanwhile = step.texts.with_first_starts(host, started)
+            if not files.has(meanwhile):
+                noted.append(steps.WriteFiles(meanwhile))
+        elif not isinstance(step, steps.FetchImage | steps.KeepUsersText):
+            noted.append(step)
+    return [*noted, steps.WriteFiles(texts, "finish")]
 
 
 def as_plan(decision: Decision, planned: Sequence[Step], texts: Texts, warnings: Iterable[str]) -> Plan:
@@ -106,13 +125,17 @@ def start(project: Project, decision: Decision, *, scales: Mapping[str, int]) ->
     if not decision.started:
         return
     renamed = services_of(project.in_renamed_networks(decision.started))
-    yield from steps.recreate(project.containers_of(renamed))
-    # An older Compose recreates a container later if --no-deps has hidden its dependencies. So that option is
-    # only for a first move that has stopped containers to spare.
-    spared = project.containers_of(decision.here - decision.started) if decision.is_first else []
-    with_dependencies = all(container.state.running for container in spared)
+    yield from steps.recreate(project, project.containers_of(renamed))
+    with_dependencies = True
+    if decision.is_first:
+        scales = {**scales, **steps.raised_scales(project, project.containers_of(decision.started))}
+        # An older Compose recreates a container later if --no-deps has hidden its dependencies. So that
+        # option is only for containers that Compose would start, recreate or remove.
+        spared = project.containers_of(decision.here - decision.started)
+        would_change = any(decision.deploys or not container.state.running for container in spared)
+        with_dependencies = not (would_change or steps.raised_scales(project, spared))
     yield steps.Start(
-        sorted(decision.started), scales, deploys=not decision.is_first, with_dependencies=with_dependencies
+        sorted(decision.started), scales, deploys=decision.deploys, with_dependencies=with_dependencies
     )
 
 

@@ -91,7 +91,7 @@ class KeepUsersText:
 @dataclass(frozen=True, slots=True)
 class WriteFiles:
     texts: Texts
-    verb: Literal["write", "reset", "remove"] = "write"
+    verb: Literal["write", "reset", "remove", "begin", "finish"] = "write"
 
     def __str__(self) -> str:
         return f"{self.verb} {OVERRIDE_FILE}"
@@ -225,12 +225,21 @@ def restore_policies(project: Project, services: Collection[str]) -> Iterator[St
             yield SetRestart(container, policy)
 
 
-def recreate(containers: Sequence[Container]) -> Iterator[Step]:
+def recreate(project: Project, containers: Sequence[Container]) -> Iterator[Step]:
     if containers:
-        yield Recreate(services_of(containers), scales(containers))
+        yield Recreate(services_of(containers), scales(project, containers))
 
 
-def scales(containers: Iterable[Container]) -> dict[str, int]:
+def scales(project: Project, containers: Iterable[Container]) -> dict[str, int]:
     """Return the scales that keep these containers. A command may have set one, which the files lack."""
     counts = Counter(container.origin.service for container in containers)
-    return {service: count for service, count in counts.items() if count > 1}
+    services = project.config.services
+    return {name: count for name, count in counts.items() if count > 1 or not services[name].replicas}
+
+
+def raised_scales(project: Project, containers: Iterable[Container]) -> dict[str, int]:
+    """Return those of the `scales` without which Compose would remove a container."""
+    services = project.config.services
+    return {
+        name: count for name, count in scales(project, containers).items() if count > services[name].replicas
+    }

@@ -65,9 +65,9 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
     if of_file:
         planned.append(steps.RemoveNetworks(of_file))
     planned += steps.restore_policies(project, started)
-    planned += steps.recreate(stale)
+    planned += steps.recreate(project, stale)
     if started:
-        scales = steps.scales(project.containers_of(started))
+        scales = steps.scales(project, project.containers_of(started))
         planned.append(steps.Start(started, scales, deploys=False, with_dependencies=False))
     planned.append(steps.WriteFiles(files.unmoved, "remove"))
     return Plan(steps=planned, warnings=warnings, here=[] if missing_data else sorted(project.wanted))

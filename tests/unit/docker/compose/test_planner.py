@@ -32,12 +32,14 @@ def test_a_first_move_adopts_and_places_before_it_stops_anything():
     plan = h1.plan("db")
     assert (plan.here, plan.elsewhere) == (["db"], ["web"])
     assert h1.take(plan.steps) == [
+        "begin compose.plait.yaml",
         "adopt network shop_default",
         "place db on h1",
         "guard project shop",
         "write compose.plait.yaml",
         "stop web",
         "remove shop-web-1",
+        "finish compose.plait.yaml",
     ]
 
 
@@ -69,7 +71,7 @@ def test_a_first_move_spares_a_stopped_service_and_the_next_one_deploys():
     h1, _ = shop(new={})
     h1.of(["db"])[0].status = "exited"
     h1.instances.pop()
-    start = h1.plan().steps[-1]
+    start = h1.plan().steps[-2]
     assert (start.services, start.deploys, start.with_dependencies) == (["new"], False, False)
     h1.move()
     (start,) = h1.plan().steps
@@ -100,6 +102,35 @@ def test_a_later_move_deploys_unless_nothing_has_changed(change):
     h1, _ = split()
     assert h1.move() == []
     assert h1.move(project=replace(h1.project(), **change)) == ["start db"]
+
+
+@pytest.mark.parametrize(("in_files", "scale"), [(1, 2), (0, 1)])
+@pytest.mark.parametrize("without_agent", [[], ["h1"]])
+def test_a_first_move_starts_a_stopped_project_with_a_command_s_scale(in_files, scale, without_agent):
+    h1, _ = shop(db=ANONYMOUS | {"scale": in_files}, without_agent=without_agent)
+    h1.up("db", db=scale)
+    for instance in h1.instances:
+        instance.status = "exited"
+    h1.move()
+    assert h1.running().count("db") == scale
+
+
+def test_a_first_move_hides_a_scaled_dependency_from_compose():
+    h1, _ = shop(new={"depends_on": {"db": {}}})
+    h1.instances.pop()
+    assert h1.plan().steps[-2].with_dependencies
+    h1.up("db", db=2)
+    assert not h1.plan().steps[-2].with_dependencies
+
+
+def test_a_repeated_first_move_applies_corrected_files_only_to_the_services_that_it_starts():
+    h1, _ = shop(new={})
+    h1.instances.pop()
+    h1.take(h1.plan().steps[:-1])
+    h1.of(["new"])[0].status = "exited"
+    start, _ = h1.plan().steps
+    assert (start.services, start.deploys, start.with_dependencies) == (["new"], True, False)
+    assert h1.texts.first_starts("h2") is None
 
 
 def test_the_containers_of_a_renamed_network_are_recreated_or_named():
@@ -180,7 +211,7 @@ def test_a_container_is_recreated_only_as_it_is(change, says):
         h1.plan(project=replace(h1.project(), **change))
 
 
-@pytest.mark.parametrize("done", range(7))
+@pytest.mark.parametrize("done", range(9))
 @pytest.mark.parametrize("starts", [True, False])
 def test_a_recreation_keeps_a_command_s_scale_and_a_running_profile_over_an_interruption(done, starts):
     h1, _ = shop(db=ANONYMOUS, debug={"profiles": ["debug"]}, without_agent=["h1"])

@@ -9,6 +9,7 @@ from tests.support.tiers import sized
 from tests.unit.docker.compose.world import ANONYMOUS, NAMED, Host, Instance, World, config_of
 
 from plait.docker.compose.placing import Choice
+from plait.docker.compose.steps import Plan
 from plait.model.checks import Invalid
 
 
@@ -54,6 +55,7 @@ def outcome(host: Host) -> tuple:
         host.world.stored,
         host.texts.services,
         host.texts.project,
+        host.texts.first_starts(host.name),
         host.moved,
     )
 
@@ -83,8 +85,35 @@ def test_a_plan_keeps_volumes_and_other_hosts_and_is_finished_after_any_interrup
         if plan.placed is not None:
             assert set(host.running()) == set(plan.here) <= world.stored.services_of(host.name)
         assert list(map(str, command(host).steps)) == []
-        for done in range(1, len(plan.steps)):
-            interrupted = pickle.loads(saved)
-            interrupted.take(plan.steps[:done])
-            interrupted.take(command(interrupted).steps)
-            assert outcome(interrupted) == outcome(host), f"interrupted after '{plan.steps[done - 1]}'"
+        check_interruptions(saved, command, plan, host)
+
+
+@pytest.mark.parametrize("seed", range(sized(400, quick=40)))
+def test_a_first_move_keeps_scales_and_stopped_services_over_any_interruption(seed: int) -> None:
+    random = Random(seed)
+    world = random_world(random)
+    host, services = world.hosts["h1"], sorted(world.config.services)
+    for name in random.sample(services, random.randint(1, len(services))):
+        host.up(name, **random.choice([{}, {name: 3}]))
+        for instance in host.of([name]) if random.random() < 0.5 else ():
+            instance.status = "exited"
+    named = random.sample(services, random.randint(1, len(services)))
+    command = methodcaller("plan", *named)
+    if random.random() < 0.3:
+        world.stored = command(host).placed  # An operator has placed the services beforehand.
+    before = {each.name: each.status == "running" for each in host.of(named)}
+    saved, plan = pickle.dumps(host), command(host)
+    host.take(plan.steps)
+
+    expected = before if any(before.values()) else dict.fromkeys(before, True)
+    assert expected.items() <= {each.name: each.status == "running" for each in host.of(named)}.items()
+    check_interruptions(saved, command, plan, host)
+
+
+def check_interruptions(saved: bytes, command: methodcaller, plan: Plan, host: Host) -> None:
+    """`saved`: the host before the plan."""
+    for done in range(1, len(plan.steps)):
+        interrupted = pickle.loads(saved)
+        interrupted.take(plan.steps[:done])
+        interrupted.take(command(interrupted).steps)
+        assert outcome(interrupted) == outcome(host), f"interrupted after '{plan.steps[done - 1]}'"
