@@ -1,6 +1,6 @@
 """The view's networks and routers as EVPN needs them."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from plait.agent.engine import Engine
 from plait.intent.errors import some
@@ -30,9 +30,9 @@ def segments_of(engine: Engine) -> Segments:
         view = engine.view
         members = (host for host in view.all(LiveHost) if not host.name.startswith(FOREIGN_HOST))
         # During an upgrade, older agents know every network only by its derived target.
-        is_mixed = any(HAS_BORDER not in host.abilities for host in members)
+        older = [host.name for host in members if HAS_BORDER not in host.abilities]
         known = network_segments(
-            view, view.all(Network), derives=lambda network: network.derives_target or is_mixed
+            view, view.all(Network), derives=lambda network: network.derives_target or bool(older)
         )
         learners = {
             router.id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
@@ -40,7 +40,7 @@ def segments_of(engine: Engine) -> Segments:
             if router.enabled and router.import_targets
         }
         segments.set(known, learners)
-        engine.faults.set("derived targets", *_open_by_derived_target(view, known))
+        engine.faults.set("derived targets", *open_by_derived_target(view.all(Network), known, older))
 
     segments = Segments({remote.id: remote for remote in engine.view.all(RemotePrefix)}, learn)
     engine.on_dirty(on_dirty, "network", "router", "interface", "host")
@@ -48,13 +48,21 @@ def segments_of(engine: Engine) -> Segments:
     return segments
 
 
-def _open_by_derived_target(view: View, segments: Mapping[str, Segment]) -> list[Fault]:
+def open_by_derived_target(
+    networks: Iterable[Network], segments: Mapping[str, Segment], older: Sequence[str] = ()
+) -> list[Fault]:
+    """Return the fault that names such networks, if any. `older`: the hosts that can't close a network."""
     names = [
         network.name
-        for network in view.all(Network)
-        if segments[network.id].derives and not network.import_targets and network.physical is None
+        for network in networks
+        if network.physical is None and segments[network.id].needs_derived_target
     ]
-    return [fault_kinds.DERIVED_TARGET(networks=some("network", names, shown=12))] if names else []
+    if not names:
+        return []
+    listed = some("network", names, shown=12)
+    if older:
+        return [fault_kinds.OPEN_FOR_OLDER_AGENT(networks=listed, hosts=some("host", older))]
+    return [fault_kinds.DERIVED_TARGET(networks=listed)]
 
 
 def network_segments(

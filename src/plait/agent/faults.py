@@ -16,9 +16,9 @@ from plait.reach.refusals import Refusals
 
 STARTING = "starting"
 """The state of a component until it works or has failed. The agent is not ready before."""
-MAX_REPORTED = 20
+MAX_REPORTED = 200
 MAX_TEXT = 600
-"""Limits of the host's record of health, which every `plait status` reads."""
+"""Limits of the host's record of health, which every `plait status` reads. Accepted faults count, too."""
 
 OnFailure = Callable[[object, Exception], None]
 """Gets a part or a callback, and its exception. It raises that again if the caller must not go on."""

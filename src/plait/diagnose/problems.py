@@ -3,6 +3,7 @@
 `status.py` joins them with those of hosts, features and the store into the one verdict of health.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -430,3 +431,16 @@ def _merge_contacts(
 
 def _encryption(state: HostState) -> str:
     return "" if state.live is None else state.live.encryption
+
+
+def store_problem(line: str) -> Problem:
+    """Return a line of `Store.problems` as a problem, whose subject is its first words and its server.
+
+    Amounts, and reasons in brackets, are left out, because they change while the problem lasts.
+    """
+    words = re.findall(r"\w+(?:[.:/-]+\w+)*", line.partition(" (")[0].replace("'", ""))
+    lasting = [word for word in words if not re.fullmatch(r"\d{1,12}(\.\d+)?", word)][:10]
+    server = re.search(r"[\w.:\[\]-]+:\d+", line)
+    if server and server[0] not in lasting:
+        lasting.insert(0, server[0])
+    return replace(fault_kinds.STORE.quoting(line).of("store", ""), subject="-".join(lasting)[:140])

@@ -34,6 +34,7 @@ from plait.diagnose.problems import (
     publication_problems,
     reported_problems,
     service_problems,
+    store_problem,
 )
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, host_states
@@ -157,9 +158,11 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             if not state.alive:
                 yield fault_kinds.SWITCH_NOT_SET_UP()
             remedies = dict(state.health.remedies)
+            code = fault_kinds.SERVICE_MISPLACED.code
+            misplaced = [detail for detail in state.health.details if detail.code == code]
             for name, text in state.health.components:
                 if text != "ok":
-                    yield components.fault_of(name, text, remedies.get(name))
+                    yield from components.faults_of(name, text, remedies.get(name), misplaced)
         elif state.agentless is not None and state.alive:
             yield fault_kinds.NO_CONTROLLER(details=ports)
         elif state.agentless is not None:
@@ -212,7 +215,7 @@ class Overview(msgspec.Struct, frozen=True):
     def present(self) -> tuple[Problem, ...]:
         """All problems, causes before their effects."""
         problems = (
-            *(fault_kinds.STORE.quoting(text).of("store", "") for text in self.problems),
+            *map(store_problem, self.problems),
             *(() if self.hosts else (NO_HOST,)),
             *(problem for host in self.hosts for problem in host.own_problems),
             *self._path_problems(),

@@ -1,5 +1,8 @@
 """The faults of the agent's components. A component's state is "ok", "starting", or an error's message."""
 
+from collections.abc import Iterable, Iterator
+
+from plait.model.entities import Problem
 from plait.model.fault_kinds import WITHOUT_REMEDY
 from plait.model.faults import Fault, FaultKind
 
@@ -81,3 +84,17 @@ def fault_of(component: str, state: str, remedy: str | None = None) -> Fault:
     """Return the fault of a component whose stored state is not "ok"."""
     kind = kind_of(component)
     return Fault(kind, f"{component}: {state}", remedy or kind.remedy)
+
+
+def faults_of(component: str, state: str, remedy: str | None, details: Iterable[Problem]) -> Iterator[Fault]:
+    """As `fault_of`, but each of the `details` in that state is a fault by itself, with its subject."""
+    for detail in details:
+        before, found, after = state.partition(detail.text)
+        if found:
+            yield Fault(kind_of(component), f"{component}: {found}", detail.remedy, detail.subject)
+            state = (before + after.removeprefix("; ")).removesuffix("; ")
+            if not state:
+                return
+            if not after:
+                remedy = None  # It was that of the last fault.
+    yield fault_of(component, state, remedy)

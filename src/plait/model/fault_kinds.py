@@ -144,12 +144,16 @@ REFUSED_ANNOUNCEMENT = FaultKind(
 )
 _IF_UNGRANTED = "grant it by 'plait host confine {host}', or else check that host for an intruder"
 UNGRANTED_ANNOUNCEMENT = FaultKind(
-    "announcement-not-granted", "confined host {host} announces {excess} without the right", _IF_UNGRANTED
+    "announcement-not-granted",
+    "confined host {host} announces {excess} without the right",
+    _IF_UNGRANTED,
+    subject="{host}",
 )
 UNGRANTED_PACKETS = _warning(
     "packets-not-granted",
     "confined host {host} has sent {packets} without the right, and they were dropped",
     "check that host for an intruder; this warning ends ten minutes after the last one",
+    subject="{host}",
 )
 FAILED_OBSERVER = _warning(
     "observer-failed",
@@ -341,21 +345,25 @@ MACHINE_MTU = _warning(
     "machine-mtu",
     "network {network!r} of a machine asks for an MTU of {asked}, but the hosts carry only {mtu}",
     "set the network's MTU to {mtu}; with OpenStack, also lower path_mtu for new networks",
+    subject="{network}",
 )
 TAP_WITHOUT_PORT = FaultKind(
     "machine-without-port",
     "the machine at device {device} names port {port}, which is deleted or has another device",
     "give the machine the interface that 'plait port libvirt PORT' prints",
+    subject="{device}",
 )
 MACHINE_TWICE = FaultKind(
     "machine-twice",
     "a machine sends from port {port!r}, which is in use on host {host!r}",
     "stop one of the two machines, or give it a port of its own",
+    subject="{port}",
 )
 PORT_NOT_MOVED = FaultKind(
     "port-not-moved",
     "port {port} can't follow its machine to this host ({error})",
     "remove that cause, and the agent moves the port",
+    subject="{port}",
 )
 BACKENDS_UNCHECKED = FaultKind(
     "health-checks",
@@ -416,6 +424,11 @@ DERIVED_TARGET = _warning(
     "evpn-derived-target",
     "racks can join {networks} by the derived route target AS:VNI",
     "run 'plait network share NETWORK --target AS:VNI' or 'plait network unshare NETWORK'",
+)
+OPEN_FOR_OLDER_AGENT = _warning(
+    "evpn-older-agent",
+    "racks can join {networks} by the derived route target AS:VNI, which older agents need",
+    "upgrade {hosts}",
 )
 
 # -- the path between two hosts
@@ -543,6 +556,7 @@ SERVICE_MISPLACED = FaultKind(
     "application-service-misplaced",
     "service {workload} belongs to {hosts}, and its container {container!r} {state}",
     "run 'plait docker move' in the project's folder, which removes the container and keeps its volumes",
+    subject="{workload}",
 )
 GROUP_IGNORED = FaultKind(
     "group-ignored",

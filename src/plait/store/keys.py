@@ -422,6 +422,9 @@ api_token = KeyPattern[str]("api/token/{name}")
 """A token of the API, with its hash."""
 API_TOKENS = api_token.prefix()
 
+BGP_NEIGHBOURS = ROOT + "bgp/neighbor/"
+"""The records of the feature `border`, which a recovery compares."""
+
 SECRETS = ROOT + "secret/"
 """Features' credentials for other services. Only managers write them; no export or bundle has them."""
 

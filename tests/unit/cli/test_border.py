@@ -2,12 +2,16 @@
 
 import pytest
 
+from plait.agent.evpn_segments import open_by_derived_target
 from plait.agent.options import config
+from plait.features.border.faults import wrong_as
+from plait.features.border.model import BgpNeighbour
 from plait.model.border import HAS_BORDER, BorderReport, ForeignMac
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost, Network
 from plait.model.host_uplink import is_closed
 from plait.model.policy import Protocol
+from plait.reach.evpn.routes import Segment
 from plait.store import keys
 from plait.store.api import Put
 
@@ -105,3 +109,29 @@ def test_only_an_option_that_the_cluster_s_file_changes_is_reported(plait, tmp_p
     plait.ok("config", "show", "reach")
     own.write_text('reach = "watch,evpn"')
     assert f"option reach in {own} has no effect, because {cluster}" in plait("config", "show", "reach").err
+
+
+@pytest.mark.parametrize("derives", [False, True])
+@pytest.mark.parametrize("imports", [frozenset(), frozenset({"1:1"})])
+@pytest.mark.parametrize("exports", [frozenset(), frozenset({"1:2"})])
+def test_each_network_that_is_open_by_its_derived_target_is_named(derives, imports, exports):
+    segment = Segment(vni=100, imports=imports, exports=exports, derives=derives)
+    faults = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": segment})
+    assert bool(faults) is ("65000:100" in segment.completed(65000).imports)
+
+
+def test_unshare_and_the_status_name_the_older_agent_that_keeps_a_network_open(plait, web):
+    plait.put(Put(keys.host("h2"), encode(LiveHost(name="h2", vtep="192.0.2.12"))))
+    done = plait("network", "unshare", "web")
+    (fault,) = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": Segment(vni=100)}, ["h2"])
+    assert (done.code, fault.remedy) == (0, "upgrade 1 host (h2)")
+    assert fault.remedy in done.err
+
+
+@pytest.mark.parametrize(("before", "after"), [(65007, 65000), (65001, 65001)])
+def test_the_remedy_for_a_wrong_as_keeps_the_hosts_and_corrects_an_inherited_as(plait, web, before, after):
+    plait("bgp", "add", RACK, "--as", "65007", "--local-as", str(before), "--host", "h1")
+    neighbour = BgpNeighbour(address=RACK, asn=65007, local_asn=before, hosts=("h1",))
+    plait(*wrong_as(neighbour, 65000, is_alone=True).remedy.split("'")[1].split()[1:])
+    row = {"neighbor": RACK, "asn": 65000, "local_asn": after, "hosts": ["h1"]}
+    assert plait.ok("bgp", "list", "-o", "json").json == [row]

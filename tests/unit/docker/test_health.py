@@ -76,3 +76,17 @@ async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(m
 def test_a_finished_job_is_no_problem_but_a_stopped_server_without_a_port_is() -> None:
     assert codes(inspected("exited", restarts=5), mode=Mode.JOB) == []
     assert codes(inspected("exited"), mode=Mode.UNSEEN) == ["application-replica-stopped"]
+
+
+@pytest.mark.parametrize(("every_s", "exit_code", "expected"), [(300, 0, []), (300, 1, LOOP), (1, 0, LOOP)])
+async def test_a_worker_that_finishes_its_work_is_no_crash_loop(
+    monkeypatch, every_s, exit_code, expected
+) -> None:
+    shop = Application(id="a", name="shop", services=(ApplicationService(name="db", hosts=("h1",)),))
+    monkeypatch.setattr(ReplicaRecords, "find_all", lambda *_: [shop])
+    monkeypatch.setattr("time.time", lambda: 5 * every_s)
+    health = ApplicationHealth(ReplicaRecords("h1", None), faults := Faults("h1"))
+    for container in crashes(5, every_s):
+        health.note_exit("c", has_succeeded=exit_code == 0)
+        health.note("c", container)
+    assert [problem.code for problem in faults.reported] == expected

@@ -11,10 +11,11 @@ import pytest
 
 from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
-from plait.diagnose.problems import explained
+from plait.diagnose.problems import explained, store_problem
 from plait.doctor.document import declared, document
 from plait.frontends.engines.containers import problem_of, read_member
 from plait.model import components, fault_kinds
+from plait.model.accepted_problems import identity_of
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
 from plait.model.faults import FaultKind
@@ -106,3 +107,23 @@ def test_a_remedy_passes_the_errors_that_quote_it_and_no_others() -> None:
         ("option x: a: b is wrong", "write c: d"),
         ("(a: b is wrong: write c: d): No such file", None),
     ]
+
+
+def test_faults_that_a_host_can_have_several_times_have_a_subject() -> None:
+    several = re.compile(r"bgp-(?!daemon)|border-(?!port)|.*-not-granted|application-service-|machine-")
+    assert [kind.code for kind in declared() if several.match(kind.code) and not kind.subject] == []
+
+
+def test_each_problem_of_a_store_has_its_own_lasting_identity() -> None:
+    lines = (
+        "etcd can't be reached (192.0.2.1:2379: {reason}): start it",
+        "etcd can't be reached (192.0.2.2:2379: {reason}): start it",
+        "etcd 192.0.2.1:2379: its database has {size} MiB of at most 2048 MiB: raise its quota",
+        "etcd member 8e9e05c52164694d has used up its quota and refuses writes: compact it",
+        "etcd member 8e9e05c52164694d has corrupt data: remove it",
+    )
+    first, later = (
+        {identity_of(store_problem(line.format(reason=reason, size=size))) for line in lines}
+        for reason, size in (("refused", 1900), ("no answer", 2000))
+    )
+    assert (len(first), first) == (len(lines), later)

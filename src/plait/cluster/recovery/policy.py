@@ -108,6 +108,10 @@ def _of_cluster(records: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
                 yield CONFINEMENT + key.removeprefix(keys.ADMITTED), digest(grants)
         elif key.startswith(keys.API_TOKENS):
             yield f"API token {key.removeprefix(keys.API_TOKENS)}", digest(value)
+        elif key.startswith(keys.BGP_NEIGHBOURS):
+            yield f"BGP neighbor {key.removeprefix(keys.BGP_NEIGHBOURS)}", digest(value)
+        elif key.startswith(keys.SECRETS):
+            yield f"the secret for {key.removeprefix(keys.SECRETS)}", digest(value)
         elif key == keys.RESERVED_PORTS:
             yield "the reserved ports", digest(value)
 

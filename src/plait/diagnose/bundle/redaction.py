@@ -72,6 +72,9 @@ class Redactor:
             record = self._record(key, value.decode(errors="replace")) if _is_bundled(key) else None
             if record is None:
                 left_out[kind] += 1
+            elif key.startswith(keys.LOSSES):
+                # The key ends in a digest, by which a guess at a secret could be checked.
+                kept[f"{key.rpartition('/')[0]}/{len(kept)}"] = record
             else:
                 kept[key] = record
         return kept, left_out

@@ -178,6 +178,8 @@ class ContainerFollower:
             return  # The event of its start follows, or that of its end has come.
         if event.kind == "container" and "name" in event.actor.attributes:
             self._titles[id] = event.actor.attributes["name"]
+        if event.action == "die":
+            self._health.note_exit(id, has_succeeded=event.actor.attributes.get("exitCode") == "0")
         if event.action == "destroy":
             self._roster.put(id, None)  # At once, because its successor may need its address.
         if event.action in ("start", "die", "destroy"):

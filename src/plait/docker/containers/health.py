@@ -2,7 +2,7 @@
 
 Rule 1: a fault belongs to a service on this host, so it lasts while one failing container replaces another.
 Rule 2: `RESTARTS` restarts, each within `STREAK_S` of the last, are a crash loop. It ends when the container
-has run twice as long as the last time, and at least `STABLE_S`.
+has run twice as long as the last time, and at least `STABLE_S`, or exits with 0 after `WORK_S`.
 Rule 3: the store shows a stopped server by its missing port. Only one that never has a port is reported here.
 Rule 4: Compose replaces all containers before it starts the first, so a new one has `DEPLOY_S` for its start.
 """
@@ -27,15 +27,17 @@ from plait.store import keys
 RESTARTS = 3
 STREAK_S = 600.0
 STABLE_S = 20.0
+WORK_S = 10.0
 DEPLOY_S = 45.0
 
 
 class Observed(NamedTuple):
-    """A container's last inspection, its restarts in a row, and the duration of its last whole run."""
+    """A container's last inspection, its restarts in a row, and its last whole run's duration and result."""
 
     container: Container
     streak: int
     ran_s: float = 0
+    has_succeeded: bool = False
 
     @property
     def stable_at(self) -> float:
@@ -66,6 +68,8 @@ def observed(before: Observed | None, container: Container) -> Observed:
     if not restarts:
         return before._replace(container=container)
     ran_s = _seconds(container.state.finished_at) - _seconds(before.container.state.started_at)
+    if before.has_succeeded and ran_s >= WORK_S and restarts == 1:
+        return Observed(container, 0)
     earlier = before.streak if ran_s < STREAK_S else 0
     # If inspections have missed a run, that time includes Docker's pauses.
     return Observed(container, earlier + restarts, ran_s if restarts == 1 else 0)
@@ -129,6 +133,11 @@ class ApplicationHealth:
             self._report()
         elif self._seen.pop(id, None) is not None:
             self._report()
+
+    def note_exit(self, id: str, *, has_succeeded: bool) -> None:
+        """Take the event of a container's end. After its restart, an inspection always has exit code 0."""
+        if id in self._seen:
+            self._seen[id] = self._seen[id]._replace(has_succeeded=has_succeeded)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         if any(key.startswith(keys.placement.prefix()) for key in changed):

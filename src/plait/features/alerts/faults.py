@@ -16,3 +16,8 @@ NO_HEARTBEAT = FaultKind(
 )
 STORE_UNREACHABLE = FaultKind("store-unreachable", "{host} can't reach the store{details}", "{remedy}")
 NO_VERDICT = FaultKind("status-unreadable", "its health can't be read ({error})", "run 'plait audit'")
+OVERFLOW = FaultKind(
+    "notifications-overflow",
+    "more than {count} problems are open, so further ones are not sent",
+    "see 'plait status', and fix or accept some",
+)

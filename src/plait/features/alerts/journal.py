@@ -4,12 +4,14 @@ Rule 1: a start or an end is due when it has lasted `HOLD_S`, so deployments and
 Rule 2: a due event takes along all that are half as old, so a failure and its consequences are one message.
 Rule 3: the more often a problem has returned, the later its end is due. That bounds its messages.
 Rule 4: a problem does not end while the host that has reported it is silent.
+Rule 5: beyond `MAX_OPEN` incidents, muted ones give way. If that is not enough, one more incident says so.
 """
 
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 
 from msgspec.structs import replace
 
+from plait.features.alerts.faults import OVERFLOW
 from plait.features.alerts.model import Incident, Stage
 from plait.model.accepted_problems import identity_of
 from plait.model.entities import Problem
@@ -25,6 +27,7 @@ BRIEF_WINDOW_S, BRIEF_SUM_S = 900.0, 450.0
 MAX_INCIDENTS, MAX_OPEN, MAX_AGE_S = 200, 100, 90 * DAY_S
 _TEXT_BYTES, _NAME_BYTES = 600, 150
 """With these limits a journal fits into one commit."""
+_OVERFLOW = OVERFLOW(count=MAX_OPEN).of("cluster", "")
 
 
 class Journal:
@@ -33,11 +36,23 @@ class Journal:
     def __init__(self, incidents: Iterable[Incident] = ()) -> None:
         self.incidents = list(incidents)
 
-    def observe(self, problems: Iterable[Problem], now: float, *, silent: Set[str] = frozenset()) -> None:
+    def observe(
+        self,
+        problems: Iterable[Problem],
+        now: float,
+        *,
+        silent: Set[str] = frozenset(),
+        is_muted: Callable[[Problem], bool] = lambda problem: False,
+    ) -> None:
         """Start and end incidents by the present problems. `silent`: the hosts that report nothing."""
         present: dict[tuple[str, str], Problem] = {}
         for bounded in map(_bounded, problems):
             present.setdefault(identity_of(bounded), bounded)
+        left_out = self._make_room(present, is_muted)
+        for unfollowed in left_out:
+            del present[identity_of(unfollowed)]
+        if not all(map(is_muted, left_out)):
+            present[identity_of(_OVERFLOW)] = _OVERFLOW
         for index, incident in enumerate(self.incidents):
             if _is_closed(incident):
                 continue
@@ -45,12 +60,11 @@ class Journal:
                 self.incidents[index] = _continued(incident, problem, now)
             elif incident.ended is None and not _is_hidden(incident, silent):
                 self.incidents[index] = replace(incident, ended=max(now, incident.started))
-        capacity = max(0, MAX_OPEN - sum(not _is_closed(incident) for incident in self.incidents))
-        self.incidents += [Incident(problem=new, started=now) for new in present.values()][:capacity]
+        self.incidents += [Incident(problem=new, started=now) for new in present.values()]
         self._forget(now)
 
     def announce(self, now: float, is_muted: Callable[[Problem], bool]) -> None:
-        """Make events due by rules 1 to 3. A muted problem has no start, but a start always gets its end."""
+        """Make events due by rules 1 to 3. A muted problem has no start, but a due start gets its end."""
         waits_s: dict[int, float] = {}
         for index, incident in enumerate(self.incidents):
             if incident.ended is None and incident.due is Stage.NONE and not is_muted(incident.problem):
@@ -91,6 +105,28 @@ class Journal:
     @property
     def has_open(self) -> bool:
         return not all(map(_is_closed, self.incidents))
+
+    def _make_room(
+        self, present: Mapping[tuple[str, str], Problem], is_muted: Callable[[Problem], bool]
+    ) -> list[Problem]:
+        """Drop muted incidents by rule 5, and return the present problems that have no room."""
+        staying = {
+            identity_of(incident.problem): incident
+            for incident in self.incidents
+            if not _is_closed(incident)
+            if incident.due is Stage.START or identity_of(incident.problem) in present
+        }
+        new = [problem for identity, problem in present.items() if identity not in staying]
+        staying.pop(identity_of(_OVERFLOW), None)
+        room = max(0, MAX_OPEN - len(staying))
+        if len(new) <= room:
+            return []
+        lacking = max(0, sum(not is_muted(problem) for problem in new) - room)
+        muted = (incident for incident in staying.values() if is_muted(incident.problem))
+        dropped = sorted(muted, key=lambda incident: incident.due)[:lacking]
+        self.incidents = [incident for incident in self.incidents if incident not in dropped]
+        displaced = [incident.problem for incident in dropped if identity_of(incident.problem) in present]
+        return displaced + sorted(new, key=is_muted)[room + len(dropped) :]
 
     def _of_same_problem(self, incident: Incident) -> list[Incident]:
         identity = identity_of(incident.problem)

@@ -157,11 +157,15 @@ class Watcher:
             seen = await overview(self._store)
         except Invalid as error:
             lasting = [incident.problem for incident in self._journal.incidents if incident.ended is None]
-            self._journal.observe([NO_VERDICT(error=error).of("cluster", ""), *lasting], self._host.now())
+            self._journal.observe(
+                [NO_VERDICT(error=error).of("cluster", ""), *lasting],
+                self._host.now(),
+                is_muted=self._is_muted,
+            )
             return
         states = [host.state for host in seen.hosts]
         silent = {state.host.name for state in states if state.health is None or state.lost_by}
-        self._journal.observe(seen.present, self._host.now(), silent=silent)
+        self._journal.observe(seen.present, self._host.now(), silent=silent, is_muted=self._is_muted)
 
     # -- outages
 
@@ -185,16 +189,14 @@ class Watcher:
 
     # -- both journals
 
+    def _is_muted(self, problem: Problem) -> bool:
+        acceptances = self._accepted.in_force(self._host.now())
+        # The news of a failed delivery could arrive only when it is outdated.
+        return problem.code == UNDELIVERED.code or acceptance_of(problem, acceptances) is not None
+
     def _announce(self, journal: Journal) -> None:
-        now = self._host.now()
-        acceptances = self._accepted.in_force(now)
-
-        def is_muted(problem: Problem) -> bool:
-            # The news of a failed delivery could arrive only when it is outdated.
-            return problem.code == UNDELIVERED.code or acceptance_of(problem, acceptances) is not None
-
         if self._receivers.url:
-            journal.announce(now, is_muted)
+            journal.announce(self._host.now(), self._is_muted)
         else:
             journal.withdraw()
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from plait.agent.api.calls import NotNow
 from plait.agent.driver import Driver
-from plait.agent.evpn_segments import network_segments
+from plait.agent.evpn_segments import network_segments, open_by_derived_target
 from plait.features.border import faults
 from plait.features.border.daemon import HOLD_S, Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
@@ -120,7 +120,7 @@ class Speaker:
         address = neighbour.address
         actual = self._daemon.wrong_asns.get(address, neighbour.asn)
         if actual != neighbour.asn:
-            return faults.WRONG_AS(address=address, asn=neighbour.asn, actual=actual)
+            return faults.wrong_as(neighbour, actual, is_alone=self._engine.view.count(BgpNeighbour) == 1)
         return faults.NEIGHBOUR_DOWN(address=address, vtep=self._vtep, local_asn=neighbour.local_asn)
 
     # -- routes
@@ -176,7 +176,8 @@ class Speaker:
         self._engine.change(replacing(view, records))
         self._segments, self._refused = networks | routers, imports.refused
         self._names = {**known, **{router.id: router for router in view.all(Router)}}
-        kinds = self._refused_routes(), faults.duplicates(view), faults.overlaps(view)
+        derived = open_by_derived_target(overlays, segments)
+        kinds = self._refused_routes(), faults.duplicates(view), faults.overlaps(view), iter(derived)
         self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))
         return networks
 

@@ -33,6 +33,13 @@ async def known_host(store: Reader, host: str, found: Mapping[str, Item]) -> Com
     raise NotFound(f"host {host!r} is not known", way_out)
 
 
+async def older_agents(store: Reader, ability: str, *, host: str | None = None) -> list[str]:
+    """Return the living hosts that lack an ability, out of all or only `host`."""
+    found = (await store.snapshot(keys.HOSTS) if host is None else await store.get([keys.host(host)])).items
+    hosts = readable(LiveHost, found)
+    return sorted(each.name for each in hosts if ability not in each.abilities)
+
+
 async def refuse_older_agents(
     store: Reader, ability: str, wish: str, *, host: str | None = None, way_out: str = "upgrade it first"
 ) -> None:
@@ -40,10 +47,7 @@ async def refuse_older_agents(
 
     `wish` completes "can't …".
     """
-    found = (await store.snapshot(keys.HOSTS) if host is None else await store.get([keys.host(host)])).items
-    hosts = readable(LiveHost, found)
-    older = sorted(each.name for each in hosts if ability not in each.abilities)
-    if older:
+    if older := await older_agents(store, ability, host=host):
         raise IntentError(f"the agent of {some('host', older)} can't {wish} yet", way_out)
 
 

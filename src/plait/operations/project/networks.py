@@ -7,7 +7,10 @@ import click
 
 from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
+from plait.intent.errors import some
 from plait.intent.lookup import listing
+from plait.intent.lookup.known_hosts import older_agents
+from plait.model.border import HAS_BORDER
 from plait.model.entities import Network, Subnet
 from plait.model.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
@@ -154,6 +157,9 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 async def unshare(context: Context, network: str) -> Result[NetworkRow]:
     """Stop sharing a network: remove all its route targets, also a derived one."""
     closed = await context.intent.networks.share(network, ())
+    if older := await older_agents(context.store, HAS_BORDER):
+        problem = f"with the reach plane evpn, older agents keep {closed.name!r} open as AS:{closed.vni}"
+        context.warn(f"{problem}: upgrade {some('host', older)}")
     for router in await listing.routers_on(context.store, closed.id):
         if router.speaks_bgp:
             context.warn(

@@ -181,6 +181,11 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
         """Whether a completed segment exchanges routes with others than its own cluster."""
         return bool(self.imports - {self.private})
 
+    @property
+    def needs_derived_target(self) -> bool:
+        """Whether `completed` opens it by a target that its owner has not named."""
+        return not self.exports if self.imports else self.derives
+
     def completed(self, asn: int) -> "Segment":
         """Add the private target, and the one that routers derive: the AS number's lower half, the VNI.
 

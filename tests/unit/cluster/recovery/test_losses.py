@@ -10,11 +10,14 @@ from msgspec.structs import replace
 from plait.cluster.admission.join_protocol import AskAuthorities
 from plait.cluster.recovery import losses, rivals
 from plait.cluster.recovery.history import Fork, History, fork_records, forks_after, forks_in, lost_changes
-from plait.cluster.recovery.policy import differences, policy_of, ports_only_in
+from plait.cluster.recovery.policy import differences, digest, policy_of, ports_only_in
 from plait.cluster.recovery.standby import Copies, Copy, Origin
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.cluster.recovery.terms import term_in
+from plait.diagnose.bundle.redaction import Redactor
 from plait.diagnose.problems import reported_problems
+from plait.features.alerts.records import RECEIVERS
+from plait.features.border.records import neighbour_key
 from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent import Intent
 from plait.model.codec import encode
@@ -297,3 +300,22 @@ def test_a_labelled_service_counts_only_if_an_operator_has_published_it() -> Non
     assert list(differences(plain, policy_of(records_of_all([service, published])))) == [
         "the settings of service api"
     ]
+
+
+async def test_neighbours_and_urls_are_compared_and_no_bundle_has_a_url_s_digest(old, tmp_path) -> None:
+    neighbour, title = neighbour_key("192.0.2.50"), "the secret for alerts"
+    await old.commit([], [Put(neighbour, b"{}"), Put(RECEIVERS, b"revoked")])
+    new = await recovered(old, tmp_path / "h2")
+    await old.commit([], [Delete(neighbour), Put(RECEIVERS, b"present")])
+    await keep(old, tmp_path / "h1")
+    assert await keep(new, tmp_path / "h1") == ["BGP neighbor 192.0.2.50 was deleted", f"{title} was changed"]
+    stored = {key: item.value for key, item in (await new.snapshot(keys.ROOT)).items.items()}
+    bundled = str(Redactor(()).records(stored))
+    assert title in bundled
+    for secret in (digest(b"revoked"), digest([title, digest(b"present")])):
+        assert secret in str(stored)
+        assert secret not in bundled
+
+
+def test_a_store_without_neighbours_and_urls_has_the_policy_that_earlier_releases_saved() -> None:
+    assert policy_of(of_term(1)) == {"host h3": "member"}

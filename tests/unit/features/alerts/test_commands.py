@@ -77,6 +77,23 @@ def test_an_acceptance_hides_no_other_problem(plait) -> None:
     assert plait("status").code == 3
 
 
+def test_dozens_of_accepted_problems_of_a_host_leave_the_verdict_well(plait) -> None:
+    plait.ok("problem", "accept", CLOSED[0], "h1")
+    (faults := Faults("h1")).replace("firewall", map(closed, range(50)))
+    plait.put(health("h1", *faults.reported))
+    assert plait("status").code == 0
+
+
+def test_each_misplaced_service_is_accepted_by_itself(plait) -> None:
+    where = {"hosts": "h2", "container": "c", "state": "runs here"}
+    db, web = (fault_kinds.SERVICE_MISPLACED(workload=name, **where) for name in ("shop/db", "shop/web"))
+    (faults := Faults("h1")).set_component("containers", [db, "a label is wrong", web])
+    plait.put(Put(keys.health("h1"), encode(faults.health())))
+    plait.ok("problem", "accept", "containers", "h1:shop/db")
+    problems = plait("status", "-o", "json").json["hosts"][0]["problems"]
+    assert problems == [f"containers: {web}", "containers: a label is wrong"]
+
+
 def test_an_acceptance_expires(plait, monkeypatch) -> None:
     plait.ok("problem", "accept", *CLOSED, "--for", "2h")
     assert states(plait) == ["accepted"]

@@ -87,3 +87,21 @@ def test_the_journal_is_bounded_in_number_size_and_age() -> None:
     journal.observe([], T0 + 100)
     journal.observe([], T0 + 101 + MAX_AGE_S)
     assert journal.incidents == []
+
+
+MANY = [fault_kinds.STALE_NAT(error="").of("host", f"n{number}") for number in range(MAX_OPEN)]
+
+
+def test_a_full_journal_says_so_and_sends_the_rest_when_it_has_room() -> None:
+    sent = messages(lambda time_s: MANY[time_s >= 300 :] + [DB] * (time_s >= 120), 540, 60)
+    del sent[60]
+    assert sent == {180: "+", 360: "-n0", 480: "- +db"}  # The cluster has no name.
+
+
+def test_accepted_problems_give_way() -> None:
+    journal, is_muted = Journal(), lambda problem: problem.kind == "host"
+    for time_s, problems in ((0, MANY), (60, [*MANY, DB]), (120, [*MANY, DB])):
+        journal.observe(problems, T0 + time_s, is_muted=is_muted)
+        journal.announce(T0 + time_s, is_muted)
+    assert [incident.problem.name for incident in journal.unsent()] == ["db"]
+    assert len(journal.incidents) == MAX_OPEN
