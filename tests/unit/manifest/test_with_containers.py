@@ -168,7 +168,7 @@ CHANGE_NO_PROJECT = (
     *("api token", "cluster", "controller", "gossip keys", "host add", "host rotate-key", "store", "proxy"),
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
-    *("host confine", "bgp"),
+    *("host confine", "bgp", "notify", "problem"),
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),
