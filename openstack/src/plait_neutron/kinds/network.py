@@ -185,6 +185,8 @@ class NetworkKind(LimitedKind[NumberedNetwork]):
 
 def _numbered(network: Network) -> NumberedNetwork:
     spec = spec_of(network, vni=_CHOSEN_VNI if network.segments else network.vni)
+    # Neutron does not know whether the operator shares a network by EVPN, so comparisons get the defaults.
+    spec = msgspec.structs.replace(spec, import_targets=(), export_targets=(), derives_target=True)
     return NumberedNetwork(**msgspec.structs.asdict(spec), true_vni=_Vni(network.vni))
 
 
