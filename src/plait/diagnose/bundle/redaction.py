@@ -66,7 +66,8 @@ class Redactor:
 
     def records(self, stored: Mapping[str, bytes]) -> tuple[dict[str, str], Counter[str]]:
         """Return the records that may leave, and the number of the others by their kind."""
-        kept, left_out = {}, Counter[str]()
+        kept: dict[str, str] = {}
+        left_out = Counter[str]()
         for key, value in sorted(stored.items()):
             kind = folder_of(key)
             record = self._record(key, value.decode(errors="replace")) if _is_bundled(key) else None
