@@ -36,6 +36,7 @@ _TYPES = {
     "features.https.model": "BackendProtocol HttpRoute RouteOptions",
     "features.metadata.model": "Metadata MetadataSettings",
     "features.mirrors.model": "Mirror MirrorDirection MirrorEnd",
+    "intent.cluster.applications": "PlacementReview",
     "intent.cluster.host_states": "HostState",
     "intent.errors": "SoughtName",
     "intent.external.publishing": "PortNumber PublishingOptions",
