@@ -4,8 +4,6 @@ import os
 import shutil
 from functools import cache
 
-from plait.net import programs
-
 # The programs that a lab runs, and their Debian packages.
 TOOLS = {
     "ip": "iproute2",
@@ -37,6 +35,8 @@ def missing_privileges() -> str:
 
     It makes the attempt, because root in a container lacks the capabilities, and can't write sysctls.
     """
+    from plait.net import programs  # Every command imports this module for its errors.
+
     if os.geteuid() != 0:
         return f"a lab needs root for its network namespaces, this is user {os.geteuid()}: run it with sudo"
     attempt = ("unshare", "--net", "--mount", "/bin/sh", "-c", "echo 0 >/proc/sys/net/ipv4/ip_forward")
