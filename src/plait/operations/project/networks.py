@@ -9,7 +9,6 @@ from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
-from plait.intent.lookup.known_hosts import older_agents
 from plait.model.entities import Network, Subnet
 from plait.model.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
@@ -155,6 +154,7 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 @NETWORKS.argument
 async def unshare(context: Context, network: str) -> Result[NetworkRow]:
     """Stop sharing a network: remove all its route targets, also a derived one."""
+    from plait.intent.lookup.known_hosts import older_agents
     from plait.model.border import HAS_BORDER
 
     closed = await context.intent.networks.share(network, ())
