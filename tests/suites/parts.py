@@ -111,7 +111,18 @@ def kernel() -> Iterator[Part]:
 def machines() -> Iterator[Part]:
     return map(
         _machines,
-        ("manual", "server", "moved", "upgraded", "evpn", "containers", "shapes", "release", "virtual"),
+        (
+            "manual",
+            "server",
+            "moved",
+            "upgraded",
+            "notified",
+            "evpn",
+            "containers",
+            "shapes",
+            "release",
+            "virtual",
+        ),
     )
 
 
