@@ -56,7 +56,7 @@ the_member_reports_its_dead_manager() {
 }
 
 the_url_is_a_secret() {
-    on h2 <<<'plait bundle case.zip; python3 -m zipfile -e case.zip shown'
+    on h2 <<<'plait bundle case.zip; python3 -m zipfile -e case.zip shown; [ -s shown/host/doctor.json ]'
     on_each "$hosts" 'mkdir -p shown; { journalctl -u "plait-*"; plait export; plait notify show; } >shown/more'
     on_each "$hosts" '! grep -r s3cret shown'
 }

@@ -16,7 +16,7 @@ from urllib.parse import parse_qs, unquote
 import click
 import msgspec
 
-from plait import __version__
+from plait import __version__, own_modules
 from plait.agent.api.calls import CallFailed
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
@@ -159,7 +159,7 @@ class _BundleParts:
 
     async def _run(self, name: str, command: Sequence[str]) -> None:
         chosen = {"PLAIT_STORE": self._session.store_option, "PLAIT_SOCKET": self._session.socket_option}
-        env = os.environ | {variable: value for variable, value in chosen.items() if value}
+        env = own_modules.environment() | {variable: value for variable, value in chosen.items() if value}
         try:
             done = await asyncio.to_thread(programs.run, *command, env=env, timeout_s=PATIENCE_S)
         except OSError as error:
