@@ -124,6 +124,7 @@ def test_a_ruleset_of_nftables_that_drops_passes_egress_and_status_has_the_rule_
             assert is_silent(servers.far, h1.address, 8080)
         h1.run(*re.search("run '(nft [^']*)'", problems(h1))[1].split())
         works(servers)
+        wait_until(lambda: "closes published port" not in problems(h1), "the fault ends", timeout_s=60)
     finally:
         h1.run("nft", "delete table inet firewall")
 
