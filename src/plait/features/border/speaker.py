@@ -43,7 +43,7 @@ from plait.tasks import next_tick, until_one_ends
 _CHECK_EVERY_S = 1.0
 _LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
 _MAX_FAULTS = 5
-"""Of each kind, so that a fabric can't crowd out the host's other faults."""
+"""The limit for each kind, so that a fabric can't crowd out the host's other faults."""
 _SESSIONS, _ROUTES = "bgp sessions", "bgp routes"
 
 
