@@ -5,6 +5,7 @@ The command plans, and changes nothing:
 adopting            reads the facts, plans, and hands the steps to the agent
 facts               the state of this host and of the cluster
 planner             the steps for a selection of networks
+project_planner     the steps for the networks in the files of a Compose project
 changes             a network as the files of its Compose project define it now
 plan                steps, obstacles and warnings
 checks              settings of Docker's that a replacement would lose

@@ -26,6 +26,7 @@ from plait.docker.adoption.facts import (
 )
 from plait.docker.adoption.plan import Plan, Risk, Step
 from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Adoption
 from plait.model.docker import BRIDGE, NetworkDefinition, plait_name
 from plait.model.messages import Message
@@ -100,7 +101,7 @@ async def plan_project(
     """Plan to adopt, join or create the `networks` that a Compose project defines, and its external ones."""
     server = await read_server(socket, with_defaults=True)
     cluster = await read_cluster(store, [plait_name(network.name) for network in networks])
-    planner = Planner(server, cluster, renumber=renumber)
+    planner = ProjectPlanner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))
     await confined.check(planner.plan, store, planner.server.host)
     return await _with_kernel(planner.plan, server, egress="warn")

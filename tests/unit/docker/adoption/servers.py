@@ -6,7 +6,7 @@ from tests.unit.docker.adoption.test_planner import bridge
 from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Cluster, Kernel, Selection, Server
 from plait.docker.adoption.plan import Plan
-from plait.docker.adoption.planner import Planner
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.firewall.listing import Table, of_iptables, of_nft
@@ -49,7 +49,7 @@ def server(*containers: Container, networks=(WEB,), **facts) -> Server:
 
 
 def planned(here: Server, cluster=None, **flags) -> Plan:
-    planner = Planner(here, cluster or Cluster(), **flags)
+    planner = ProjectPlanner(here, cluster or Cluster(), **flags)
     planner.adopt(Selection(("web",)))
     return planner.plan
 

@@ -21,7 +21,8 @@ from tests.unit.docker.adoption.test_planner import bridge, planner
 
 from plait.docker.adoption import adopting
 from plait.docker.adoption.facts import Cluster, Kernel, Selection
-from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.planner import undoing
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Swap
 from plait.frontends.engines import options
 from plait.model.codec import encode
@@ -104,7 +105,7 @@ def test_a_move_joins_no_other_network_of_its_project():
 )
 def test_a_name_alone_joins_only_a_projects_own_network_and_only_to_an_empty_one(ports, defined, networks):
     namesake = dataclasses.replace(cluster_with_web(*ports).networks["n"], dockers=())
-    planning = Planner(server(networks=()), Cluster({"n": namesake}))
+    planning = ProjectPlanner(server(networks=()), Cluster({"n": namesake}))
     planning.provide("shop", {"web": defined})
     assert planning.plan.networks == networks
 
@@ -123,7 +124,7 @@ def test_a_move_leaves_an_external_network_alone_that_is_no_bridge(driver):
 
 
 def test_a_move_replaces_no_adopted_network_again():
-    planning = Planner(adopted(), cluster_with_web())
+    planning = ProjectPlanner(adopted(), cluster_with_web())
     planning.provide("shop", {"web": None})
     assert (planning.plan.steps, verdict(planning.plan)) == ([], "silent")
 
@@ -177,7 +178,7 @@ def test_an_unfinished_or_lost_adoption_is_repeated_in_its_own_network():
 @pytest.mark.parametrize(("network", "marks"), [("n", []), ("separate", [False])])
 def test_a_join_replaces_only_a_separate_network_and_does_not_mark_the_joined_one_for_removal(network, marks):
     record = replace(adopted().adoptions["web"], network=network, is_made=True)
-    planning = Planner(server(networks=[record.wanted], adoptions={"web": record}), cluster_with_web())
+    planning = ProjectPlanner(server(networks=[record.wanted], adoptions={"web": record}), cluster_with_web())
     planning.join("h1", Selection())
     assert [step.adoption.is_made for step in planning.plan.steps] == marks
 
@@ -208,7 +209,7 @@ def test_an_internal_network_gets_neither_a_gateway_nor_the_metadata_service(doc
 
 
 def test_a_new_network_gets_neither_the_metadata_service_nor_ipv6_unasked():
-    planning = Planner(server(networks=()), Cluster(has_host_uplink=True))
+    planning = ProjectPlanner(server(networks=()), Cluster(has_host_uplink=True))
     planning.provide("shop", {"web": WEB})
     wanted = planning.plan.steps[0].adoption.wanted
     assert (wanted.options, wanted.prefixes) == ({"plait.network": "web"}, WEB.prefixes)

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
-from plait.docker.adoption.planner import Planner
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Adoption
 from plait.frontends.engines.options import HOST_BINDING
 from plait.model.docker import COMPOSE_PROJECT, AddressPool, DockerNetwork, NetworkDefinition
@@ -50,7 +50,7 @@ def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, of_files=()
         adoptions["web"] = Adoption(bridge=bridge, wanted=present, network="n", of_files=of_files)
     networks = {"web": PresentNetwork(ID, present)} if is_here else {}
     server = Server(host="h1", networks=networks, adoptions=adoptions, **facts)
-    planner = Planner(server, Cluster({"n": network} if dockers else {}, {("default", "closed")}))
+    planner = ProjectPlanner(server, Cluster({"n": network} if dockers else {}, {("default", "closed")}))
     planner.provide("shop", {"web": replace(FILES, **change)})
     return planner.plan
 

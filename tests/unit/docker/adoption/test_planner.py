@@ -7,7 +7,7 @@ from itertools import combinations
 import pytest
 
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection, Server
-from plait.docker.adoption.planner import Planner
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Member
 from plait.docker.adoption.swap import with_gaps
 from plait.frontends.engines.options import HOST_BINDING
@@ -36,7 +36,7 @@ def planner(here=(), on_h1=(), *, renumber=False, **facts):
         for b in on_h1
     }
     server = Server(host="h2", networks={b.name: PresentNetwork(b.name, b) for b in here}, **facts)
-    return Planner(server, Cluster(shared), renumber=renumber)
+    return ProjectPlanner(server, Cluster(shared), renumber=renumber)
 
 
 @pytest.mark.parametrize("has_bridge", [True, False])

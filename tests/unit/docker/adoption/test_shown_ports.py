@@ -5,7 +5,7 @@ import pytest
 
 from plait.docker.adoption import shown_ports
 from plait.docker.adoption.facts import Cluster, Server
-from plait.docker.adoption.planner import Planner
+from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.model.checks import Invalid
 from plait.model.docker import NetworkDefinition
 from plait.net.docker.containers import Container
@@ -64,7 +64,7 @@ def test_a_move_only_warns_of_a_route_that_would_end() -> None:
     containers = container("app", ENABLED, **more), container("edge", image="traefik:v3", **more)
     bridge = NetworkDefinition(name="proxy")
     server = Server(host="h1", networks={"proxy": PresentNetwork("2", bridge)}, containers=containers)
-    (planner := Planner(server, Cluster())).provide("shop", {"proxy": bridge})
+    (planner := ProjectPlanner(server, Cluster())).provide("shop", {"proxy": bridge})
     assert planner.plan.obstacles == []
     assert any("would lose its routes" in warning for warning in planner.plan.warnings)
 
