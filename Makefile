@@ -47,9 +47,8 @@ can-run-labs:
 setup-labs: can-run-labs
 	@scripts/setup
 
-demo: ## Show routers, security groups and `plait why` in a lab of three hosts (DEMO=evpn: a rack with FRR)
-	@scripts/setup lab $(if $(filter evpn,$(DEMO)),bgp)
-	@$(AS_ROOT) $(BIN)/plait lab demo $(DEMO)
+demo: ## Show routers, security groups and `plait why` in a lab of three hosts, and list the other demos (DEMO=NAME)
+	@scripts/demo $(DEMO)
 
 lint: ruff types ## ruff, mypy --strict, import layers
 

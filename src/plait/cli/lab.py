@@ -4,6 +4,7 @@ import os
 import shlex
 import sys
 from contextlib import closing
+from importlib import import_module
 
 import click
 
@@ -24,6 +25,8 @@ from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 
 LAB_VARIABLE = "PLAIT_LAB"
+_DEMOS = ("evpn",)
+"""The demo NAME has a module `plait.lab.demo.demo_NAME` with `main(lab_name)`, and a row in scripts/demo."""
 
 _which = click.option(
     "--name",
@@ -215,7 +218,7 @@ def down(name: str | None, everything: bool) -> None:
 
 
 @lab.command(epilog=examples("plait lab demo", "plait lab demo evpn"))
-@click.argument("topic", type=click.Choice(["evpn"]), required=False)
+@click.argument("topic", type=click.Choice(_DEMOS), required=False)
 @_new_name
 @click.option(
     "--controllers",
@@ -223,17 +226,19 @@ def down(name: str | None, everything: bool) -> None:
     help="Run this many controllers instead of an agent on each host.",
 )
 def demo(topic: str | None, name: str | None, controllers: int | None) -> None:
-    """Demonstrate Plait on three hosts in a temporary lab, and verify each step.
+    """Demonstrate Plait in a temporary lab, and verify each step.
 
-    With 'evpn', the third host is a rack with FRR.
+    Without a topic, it shows networks, routers and security groups on three hosts.
     """
-    from plait.lab.demo.__main__ import main as play
-    from plait.lab.demo.__main__ import with_rack
-
     require()
-    if topic is not None:
+    if topic is None:
+        from plait.lab.demo.__main__ import main as play
+
+        status = play(name, controllers)
+    else:
         refuse_given("controllers", beside=topic)
-    click.get_current_context().exit(play(name, controllers) if topic is None else with_rack(name))
+        status = import_module(f"plait.lab.demo.demo_{topic}").main(name)
+    click.get_current_context().exit(status)
 
 
 @lab.command("list", epilog=examples("plait lab list"))

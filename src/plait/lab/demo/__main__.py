@@ -12,14 +12,13 @@ import sys
 from collections.abc import Iterator
 from time import monotonic
 
-from plait.lab.demo import demo_evpn, demo_outside, demo_project
+from plait.lab.demo import demo_outside, demo_project
 from plait.lab.demo.demo_stage import Check, Stage
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError, require
 from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
-from plait.lab.rack import start_rack
 
 SUBNETS = ("10.0.0.0/24", "fd00:10::/64")
 HOSTS = ("h1", "h2", "h3")
@@ -140,28 +139,7 @@ def main(name: str | None = None, controllers: int | None = None) -> int:
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
         play(stage)
-    return _summary(stage, began, "docs/tutorial/lab.md")
-
-
-def with_rack(name: str | None = None) -> int:
-    """Play the demo of EVPN, as `main` does the other."""
-    began = monotonic()
-    print("Two hosts of an encrypted cluster, and a rack with FRR: ", end="", flush=True)
-    with Lab.up(name, hosts=3, provider=True, cluster=True, rack=True) as lab:
-        lab.start_agents()
-        stage, rack = Stage(lab), start_rack(lab)
-        print(f"up after {monotonic() - began:.0f} s", flush=True)
-        demo_evpn.play(stage, rack)
-    return _summary(stage, began, "docs/how-to/evpn.md")
-
-
-def _summary(stage: Stage, began: float, page: str) -> int:
-    if stage.failed:
-        print(f"\n{stage.failed} of {stage.checked} checks FAILED: see above.")
-        return 1
-    print(f"All of it held: {stage.checked} checks in {monotonic() - began:.0f} s.")
-    print(f"To play with such hosts yourself, go on with {page}.")
-    return 0
+    return stage.summary(began, "docs/tutorial/lab.md")
 
 
 if __name__ == "__main__":

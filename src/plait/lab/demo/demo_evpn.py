@@ -1,12 +1,24 @@
 """`plait lab demo evpn`: an encrypted cluster shares one of two networks with a rack of FRR."""
 
-from collections.abc import Callable
+from time import monotonic
 
-from plait.lab.demo.demo_stage import Check, Stage
+from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.endpoint import Endpoint
+from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
-from plait.lab.rack import ASN, MACHINE, VNI, Rack
-from plait.lab.waiting import WaitedInVain, wait_until
+from plait.lab.rack import ASN, MACHINE, VNI, Rack, start_rack
+
+
+def main(name: str | None = None) -> int:
+    """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
+    began = monotonic()
+    print("Two hosts of an encrypted cluster, and a rack with FRR: ", end="", flush=True)
+    with Lab.up(name, hosts=3, provider=True, cluster=True, rack=True) as lab:
+        lab.start_agents()
+        stage, rack = Stage(lab), start_rack(lab)
+        print(f"up after {monotonic() - began:.0f} s", flush=True)
+        play(stage, rack)
+    return stage.summary(began, "docs/how-to/evpn.md")
 
 
 def play(stage: Stage, rack: Rack) -> None:
@@ -17,17 +29,9 @@ def play(stage: Stage, rack: Rack) -> None:
     _move(stage, rack, web, machine)
 
 
-def _soon(fact: str, holds: Callable[[], bool]) -> Check:
-    try:
-        wait_until(holds, fact, timeout_s=60, every_s=0.2)
-    except WaitedInVain:
-        return fact, False
-    return fact, True
-
-
 def _has_route(rack: Rack, endpoint: Endpoint) -> Check:
     vtep = endpoint.host.address
-    return _soon(f"FRR has {endpoint.mac} at {vtep}", lambda: rack.vtep_of(endpoint.mac, VNI) == vtep)
+    return soon(f"FRR has {endpoint.mac} at {vtep}", lambda: rack.vtep_of(endpoint.mac, VNI) == vtep)
 
 
 def _share(stage: Stage, rack: Rack) -> Endpoint:
@@ -50,8 +54,8 @@ def _share(stage: Stage, rack: Rack) -> Endpoint:
 
 def _quiet_machine(stage: Stage, web: Endpoint, machine: Endpoint) -> None:
     stage.scene("A machine in the rack is found, although FRR knows none of its addresses")
-    by_v4 = _soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
-    by_v6 = _soon(f"web-1 reaches {machine.v6}", lambda: web.reaches(machine.v6))
+    by_v4 = soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
+    by_v6 = soon(f"web-1 reaches {machine.v6}", lambda: web.reaches(machine.v6))
     stage.claims("web-1 reaches it by IPv4 and IPv6", [by_v4, by_v6])
 
 
@@ -60,11 +64,11 @@ def _answer_on_host(stage: Stage, rack: Rack, web: Endpoint, machine: Endpoint) 
     rack.host.run(
         "ip", "neigh", "replace", machine.v4, "lladdr", machine.mac, "dev", f"br{VNI}", "nud", "reachable"
     )
-    announced = _soon("h1 has the address", lambda: machine.v4 in str(web.host.ask("bgp_routes")))
+    announced = soon("h1 has the address", lambda: machine.v4 in str(web.host.ask("bgp_routes")))
     stage.show(stage.plait("network", "foreign", "web").splitlines())
     machine.exec("sh", "-c", "echo 8 >/proc/sys/net/ipv4/conf/eth0/arp_ignore")
     web.exec("ip", "neigh", "flush", "all")
-    reached = _soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
+    reached = soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
     stage.claims("web-1 finds it again while the machine answers no ARP", [announced, reached])
 
 

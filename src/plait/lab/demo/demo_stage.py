@@ -7,10 +7,12 @@ Rule 2: a claim that fails shows each of its checks, and all that the scene's co
 import os
 import sys
 import textwrap
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from time import monotonic
 
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.lab.waiting import WaitedInVain, wait_until
 from plait.net import programs
 
 WIDTH = 80
@@ -82,6 +84,24 @@ class Stage:
         for line in self._printed:
             _write(f"          {line}")
         self._printed.clear()
+
+    def summary(self, began: float, page: str) -> int:
+        """Print the result and the page to go on with, and return the exit code. `began`: monotonic time."""
+        if self.failed:
+            _write(f"\n{self.failed} of {self.checked} checks FAILED: see above.")
+            return 1
+        _write(f"All of it held: {self.checked} checks in {monotonic() - began:.0f} s.")
+        _write(f"To play with such hosts yourself, go on with {page}.")
+        return 0
+
+
+def soon(fact: str, holds: Callable[[], bool]) -> Check:
+    """Check that a fact holds within a minute."""
+    try:
+        wait_until(holds, fact, timeout_s=60, every_s=0.2)
+    except WaitedInVain:
+        return fact, False
+    return fact, True
 
 
 def _write(text: str) -> None:
