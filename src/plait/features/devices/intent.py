@@ -4,7 +4,7 @@ Only its other networks are joined and left one at a time.
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import combinations, product
@@ -58,6 +58,12 @@ class Devices(NamedObjects[Device]):
     """The devices of one project."""
 
     kind = Device
+
+    def review(self, expires_at: int | None, *, spelled: str = "") -> Iterator[Invalid]:
+        """Yield the doubts about a new device. `spelled`: the expiry as the user wrote it."""
+        if expires_at is not None and expires_at <= time.time():
+            spelled = spelled or time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expires_at))
+            yield Invalid(f"expiry {spelled!r} has passed", "choose a later time")
 
     async def create(
         self,

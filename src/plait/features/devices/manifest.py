@@ -46,6 +46,11 @@ class DeviceObject(DeviceFields, NamedObject):
     def without_cluster(self) -> Self:
         return replace(self, hosts=self.hosts or ("any",))
 
+    def review(self, intent: Intent, project: Entities) -> Iterator[Exception]:
+        for doubt in intent.devices.review(self.expires):
+            if self.name not in project.names(Device).values():
+                yield doubt
+
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(
             self,

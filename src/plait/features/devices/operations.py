@@ -125,8 +125,10 @@ async def add(
     if qr and split_dns:
         raise UsageError("the apps for phones have no split DNS", "leave out --qr or --split-dns")
     dns, read = _dns(no_dns, split_dns), _with_expiry(settings)
-    if read.get("expires_at") is not None and read["expires_at"] <= time.time():
-        raise Invalid(f"expiry {settings['expires_at']!r} has passed", "choose a later time")
+    for doubt in context.intent.devices.review(
+        read.get("expires_at"), spelled=settings.get("expires_at", "")
+    ):
+        raise doubt
     private_key = NO_KEY
     if "public_key" not in read:
         private_key, read["public_key"] = _key_pair()

@@ -3,7 +3,7 @@
 A mirror is a use of each of them (`intent/lookup/uses.py`): a deleted one leaves the mirror, which stays.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -26,6 +26,7 @@ from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects, given
 from plait.model import collectors
+from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.numbers import Space
 from plait.store import keys
@@ -43,6 +44,11 @@ class Mirrors(NamedObjects[Mirror]):
 
     kind = Mirror
     vnis: Space
+
+    def review(self, ports: Sequence[str], networks: Sequence[str]) -> Iterator[Invalid]:
+        """Yield the doubts about a new mirror."""
+        if not ports and not networks:
+            yield Invalid("the mirror has no source", "name a port or a network")
 
     async def create(
         self,

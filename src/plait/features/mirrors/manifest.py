@@ -37,6 +37,11 @@ class MirrorObject(MirrorFields, NamedObject):
                 to=None if each.target is None else entities.name(Port, each.target.port),
             )
 
+    def review(self, intent: Intent, project: Entities) -> Iterator[Exception]:
+        for doubt in intent.mirrors.review(self.ports, self.networks):
+            if self.name not in project.names(Mirror).values():
+                yield doubt
+
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(self, ports=tuple(sorted(set(self.ports))), networks=tuple(sorted(set(self.networks))))
 

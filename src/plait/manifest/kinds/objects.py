@@ -243,6 +243,10 @@ class ManifestObject:
         """The port that it creates and deletes, as far as other objects need to know it beforehand."""
         return None
 
+    def review(self, intent: Intent, project: Entities) -> Iterable[Exception]:
+        """Return the errors with which a command would refuse it. A file only gets them as warnings."""
+        return ()
+
     def without_cluster(self) -> Self:
         """Return the object for `plait validate`, with the values that only a cluster could choose."""
         return self

@@ -64,6 +64,15 @@ def other_ports(statements: Sequence[Statement | BlankKey], project: Entities) -
             yield f"{place}: {other_ports_text(name, ports[1:])}"
 
 
+def of_reviews(
+    statements: Sequence[Statement | BlankKey], intent: Intent, project: Entities
+) -> Iterator[str]:
+    """Yield a warning for each object that a command would refuse to create."""
+    for statement in statements:
+        if isinstance(statement, Statement):
+            yield from (f"{statement.place}: {doubt}" for doubt in statement.object.review(intent, project))
+
+
 async def of_placements(statements: Sequence[Statement | BlankKey], intent: Intent) -> list[str]:
     """Return a warning for each unknown host of an application, and for each service that leaves a host."""
     found: list[str] = []

@@ -49,6 +49,14 @@ def test_an_export_has_the_device_and_not_its_port(plait, ana):
     assert (row["groups"], row["expires"]) == (["admins"], "2100-01-31T00:00:00Z")
 
 
+def test_a_file_warns_once_of_the_new_objects_that_a_command_refuses(plait, ana):
+    mirror = "mirrors: {watch: {collector: 'erspan://192.0.2.9/7'}}"
+    ana.write_text((FILE % TWO).replace("ana", "bob").replace("2100", "2020") + mirror)
+    first, second = (plait("apply", "-f", str(ana), "--strict") for _ in range(2))
+    for warning in ("expiry '2020-01-31T00:00:00Z' has passed", "the mirror has no source"):
+        assert (first.code, warning in first.out, warning in second.out) == (0, True, False)
+
+
 def test_devices_of_projects_with_one_subnet_get_distinct_addresses_and_keys(plait, ana):
     assert "another device has this public key" in plait("apply", "-f", str(ana), "-p", "other").err
     ana.write_text(FILE % TWO)
