@@ -49,6 +49,27 @@ def named_by(files: NetworkDefinition) -> tuple[str, ...]:
     return tuple(sorted({*files.options, *(name for name, is_set in switches.items() if is_set)}))
 
 
+def without_options(
+    has: NetworkDefinition, of_files: Collection[str], defaults: NetworkDefinition
+) -> NetworkDefinition:
+    """Return a network whose options `of_files` are back at the daemon's `defaults`."""
+    remaining = {}
+    for key, value in has.options.items():
+        if key not in of_files or key in _IDENTITY:
+            remaining[key] = value
+        elif key in defaults.options:
+            remaining[key] = defaults.options[key]
+    return replace(has, options=remaining)
+
+
+def beyond_files(
+    wanted: NetworkDefinition, files: NetworkDefinition, defaults: NetworkDefinition
+) -> list[str]:
+    """Return the options that a network keeps although neither the files nor the daemon name them."""
+    named = {*files.options, *defaults.options, *_IDENTITY, _IPV4, _IPV6, options.HOST_BINDING}
+    return sorted(wanted.options.keys() - named)
+
+
 def inherited(
     has: NetworkDefinition, of_files: Collection[str], defaults: NetworkDefinition
 ) -> NetworkDefinition:

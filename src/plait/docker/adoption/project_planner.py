@@ -154,12 +154,14 @@ class ProjectPlanner(Planner):
         self, has: NetworkDefinition, files: NetworkDefinition, own: ClusterNetwork | None
     ) -> NetworkDefinition:
         """A host that joins a network takes over settings that its files leave out, and it keeps these."""
+        of_files = self.server.adoptions[has.name].of_files if has.name in self.server.adoptions else ()
+        if self._after[has.name].driver != BRIDGE:
+            has = changes.without_options(has, of_files, self.server.defaults)
         named = {*files.options, *self.server.defaults.options}
         address = has.options.get(options.HOST_BINDING, EVERY_ADDRESS[4])
         if address != EVERY_ADDRESS[4] and named.isdisjoint((options.HOST_BINDING, options.LISTEN)):
             problem = f"network {has.name!r} keeps its published ports at {address}"
             self.plan.note([Message(problem, f"to change that, set {options.HOST_BINDING} in the files")])
-        of_files = self.server.adoptions[has.name].of_files if has.name in self.server.adoptions else ()
         if has.is_internal and not files.is_internal and "internal" not in of_files:
             problem = f"network {has.name!r} stays internal, unlike in the files"
             self.plan.note([Message(problem, f"to open it, {_RENAME}")])
@@ -167,10 +169,10 @@ class ProjectPlanner(Planner):
         if own is None:
             return changes.applied(has, files, self.server.defaults)
         is_shared = not self._is_replaceable(own)
-        kept = has if is_shared else changes.inherited(has, of_files, self.server.defaults)
+        kept = changes.inherited(has, of_files, self.server.defaults)
         wanted = changes.applied(has, files, kept)
-        for option in sorted(wanted.options.keys() - {*files.options, options.NETWORK, PROJECT_OPTION}):
-            if is_ours(option):
+        for option in changes.beyond_files(wanted, files, self.server.defaults):
+            if is_ours(option) or not is_shared:
                 problem = f"network {has.name!r} keeps the option {option}, which the files lack"
                 self.plan.note([Message(problem, f"to end it, {_RENAME}")])
         if not is_shared:

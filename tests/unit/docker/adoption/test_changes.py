@@ -163,3 +163,27 @@ def test_a_first_move_publishes_a_bridge_s_ports_at_no_other_address(option):
     bridge = replace(BRIDGE, options={HOST_BINDING: "127.0.0.1"})
     (step,) = plan({"options": {option: "0.0.0.0"}}, bridge=bridge, adopted_on=()).steps
     assert step.adoption.wanted.options[option] == "127.0.0.1"
+
+
+@pytest.mark.parametrize("adopted_on", [("h1",), ("h1", "h2")])
+@pytest.mark.parametrize("given", [{"plait.groups": "closed"}, {HOST_BINDING: "127.0.0.1"}], ids=str)
+def test_an_option_of_one_host_ends_when_its_files_drop_it(given, adopted_on):
+    (step,) = plan({}, bridge=replace(BRIDGE, options=given), of_files=(*given,), adopted_on=adopted_on).steps
+    assert step.adoption.wanted.options.keys().isdisjoint(given)
+
+
+def test_a_dropped_option_returns_to_the_daemon_s_default():
+    bridge = replace(BRIDGE, options={HOST_BINDING: "0.0.0.0"})
+    defaults = NetworkDefinition(name="", options={HOST_BINDING: "127.0.0.1"})
+    (step,) = plan({}, bridge=bridge, of_files=(HOST_BINDING,), defaults=defaults).steps
+    assert step.adoption.wanted.options[HOST_BINDING] == "127.0.0.1"
+
+
+def test_a_dropped_option_of_all_hosts_refuses_the_move_of_a_shared_network():
+    result = plan({}, bridge=replace(BRIDGE, options={MTU: "1300"}), of_files=(MTU,), adopted_on=("h1", "h2"))
+    assert "but it is shared with h2" in str(result.obstacles[0])
+
+
+def test_an_option_that_no_move_has_set_stays_with_a_warning():
+    result = plan({}, bridge=replace(BRIDGE, options={MTU: "1300"}))
+    assert (result.steps, f"keeps the option {MTU}" in result.warnings[0]) == ([], True)
