@@ -410,6 +410,16 @@ def test_an_override_that_was_written_through_the_link_is_kept_and_deployed(fold
     assert (h1.compose("config", "--services"), own.items() <= h1.files().items()) == ("web\n", True)
 
 
+def test_a_second_move_has_no_step_until_an_env_file_changes(folders):
+    h1, services = folders[0], f"services: {{web: {{{SERVER}, env_file: web.env}}, db: {{{SERVER}}}}}"
+    h1.write({"compose.yaml": services, "web.env": "PRICE='5$ or $6'\nOLD=1\n"})
+    assert "start web" in h1.move("web")
+    assert "start web" not in h1.move()
+    h1.write({"web.env": "PRICE='5$ or $6'\n"})
+    assert "start web" in h1.move()
+    assert "OLD" not in h1.engine.docker("inspect", "-f{{.Config.Env}}", "notes-web-1")
+
+
 def test_a_failed_deployment_names_what_is_down_and_keeps_the_log(notes):
     notes.move()
     job = {"image": "lab", "command": ["sh", "-c", "echo no such table; exit 2"]}

@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -159,8 +160,14 @@ class Compose:
         return config
 
     def hashes(self) -> dict[str, str]:
-        """Return the digest of each active service's settings, which its containers have as a label."""
-        return dict(line.partition(" ")[::2] for line in self.run("config", "--hash=*").splitlines())
+        """Return the digest of each active service's settings, which its containers have as a label.
+
+        Most versions ignore `env_file` for `--hash`, unlike for `up`. So they get the resolved project.
+        """
+        program = takewhile(lambda word: not word.startswith("-"), self.command)
+        command = (*program, "--file=-", "--profile=*", "config", "--hash=*")
+        printed = _run(command, self.folder, self.environment, stdin=self.run("config"))
+        return dict(line.partition(" ")[::2] for line in printed.splitlines())
 
     def run(self, *arguments: str) -> str:
         return _run((*self.command, *arguments), self.folder, self.environment)
@@ -186,9 +193,15 @@ def _decoded(text: str, kind: type[T]) -> T:
         raise Invalid(f"Docker's answer can't be read ({error})", "use 'plait docker override'") from None
 
 
-def _run(command: Sequence[str], folder: Path | None = None, env: Mapping[str, str] | None = None) -> str:
+def _run(
+    command: Sequence[str],
+    folder: Path | None = None,
+    env: Mapping[str, str] | None = None,
+    *,
+    stdin: str = "",
+) -> str:
     try:
-        done = programs.run(*command, cwd=folder, env=env, timeout_s=_TIMEOUT_S)
+        done = programs.run(*command, stdin=stdin, cwd=folder, env=env, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
         raise Invalid(f"{command[0]} has {error.strerror}", "check that Docker answers") from None
     except OSError as error:

@@ -198,7 +198,9 @@ def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here
 
 
 def file_warnings(files: FolderState, texts: Texts, *, is_new_split: bool, needs_file: bool) -> Iterator[str]:
-    """Yield the calls of Compose that would miss the override file."""
+    """Yield the calls of Compose that would miss the override file, and the edits that it loses."""
+    if files.before.backup_name:
+        yield f"your edits of {OVERRIDE_FILE} end with this move: put them into compose.override.yaml"
     if texts.has_lines and not files.before.has_lines and is_new_split:
         yield f"Compose's --project-directory no longer finds this project: use 'cd {files.folder.path}'"
     if needs_file and (files.folder.has_named_files or not files.is_found(texts)):

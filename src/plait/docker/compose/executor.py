@@ -46,6 +46,8 @@ class Executor:
                 self._ask_agent("moved", moved)
             case steps.KeepUsersText():
                 folder.keep_users_text()
+            case steps.BackUp(name):
+                folder.back_up(name)
             case steps.WriteFiles(texts):
                 folder.write(texts)
             case steps.Stop(services):

@@ -6,6 +6,7 @@ Rule 2: the user's own lines in `.env` stay as they are. Plait's follow them, be
 Rule 3: an env file or a folder that other projects may use gets neither.
 Rule 4: the override file exists whenever `.env` names it.
 Rule 5: a text that the user has written through the link is the user's override file, and replaces the link.
+Rule 6: an override file that the user has edited is copied before it is replaced. A digest shows the edit.
 """
 
 import os
@@ -14,6 +15,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +27,7 @@ from plait.net.files import replace_file
 
 _HEADER = "# 'plait docker move' wrote this file for this host. Run it again when the project changes.\n"
 _FORMAT, _PROJECT, _SERVICES = "# Format: ", "# Project: ", "# Services of this host: "
+_DIGEST = "# Digest: "
 _UNDO = "# An unfinished --undo starts:"
 _RESTARTS = "# An unfinished move restarts:"
 _FIRST = "# An unfinished first move on "
@@ -53,6 +56,15 @@ class Texts(NamedTuple):
     def services(self) -> list[str]:
         """The services that the last move has named; none if this host runs all."""
         return "".join(re.findall(rf"^{_SERVICES}(.*)", self.override, re.MULTILINE)).split()
+
+    @property
+    def backup_name(self) -> str:
+        """The name of the copy under rule 6; "" if the settings are as Plait wrote them."""
+        noted = re.search(rf"^{_DIGEST}(\w+)", self.override, re.MULTILINE)
+        digest = _digest(self.override.splitlines())
+        if noted is None or noted[1] == digest:
+            return ""
+        return f"{OVERRIDE_FILE}.{digest}.bak"
 
     @property
     def undo_starts(self) -> list[str] | None:
@@ -179,6 +191,14 @@ class ProjectFolder:
         except OSError as error:
             raise Invalid(f"{self.path / LINK} can't be written: {error.strerror}") from None
 
+    def back_up(self, name: str) -> None:
+        """Apply rule 6."""
+        try:
+            (self.path / name).unlink(missing_ok=True)
+            self._replace(self.path / name, _read(self.override))
+        except OSError as error:
+            raise Invalid(f"{self.path / name} can't be written: {error.strerror}") from None
+
     def write(self, texts: Texts) -> None:
         both, link = [(self.override, texts.override), (self.env_file, texts.env)], self.path / LINK
         is_linked = bool(texts.override) and self._takes_link and not texts.has_lines
@@ -271,8 +291,15 @@ class FolderState:
 
 def _override_text(project: str, services: Sequence[str], lines: Sequence[str]) -> str:
     named = [_SERVICES + " ".join(services)] if services else []
-    body = (f"{_FORMAT}1", _PROJECT + project, *named, *(lines or [_EMPTY]))
+    lines = lines or [_EMPTY]
+    body = (f"{_FORMAT}1", _DIGEST + _digest(lines), _PROJECT + project, *named, *lines)
     return _HEADER + "".join(f"{line}\n" for line in body)
+
+
+def _digest(lines: Sequence[str]) -> str:
+    """Comments don't count, because a move notes its progress in them."""
+    settings = "\n".join(line for line in lines if line and not line.startswith("#"))
+    return sha256(settings.encode(errors="surrogateescape")).hexdigest()[:8]
 
 
 def find_folder(

@@ -98,7 +98,7 @@ def noting_first_move(project: Project, decision: Decision, planned: list[Step],
             meanwhile = step.texts.with_first_starts(host, started)
             if not files.has(meanwhile):
                 noted.append(steps.WriteFiles(meanwhile))
-        elif not isinstance(step, steps.FetchImage | steps.KeepUsersText):
+        elif not isinstance(step, steps.FetchImage | steps.KeepUsersText | steps.BackUp):
             noted.append(step)
     return [*noted, steps.WriteFiles(texts, "finish")]
 

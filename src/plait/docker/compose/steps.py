@@ -89,6 +89,16 @@ class KeepUsersText:
 
 
 @dataclass(frozen=True, slots=True)
+class BackUp:
+    """The user has edited Plait's override file."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"copy {OVERRIDE_FILE} with your edits to {self.name}"
+
+
+@dataclass(frozen=True, slots=True)
 class WriteFiles:
     texts: Texts
     verb: Literal["write", "reset", "remove", "begin", "finish"] = "write"
@@ -156,6 +166,7 @@ Step = (
     | Leave
     | Guard
     | KeepUsersText
+    | BackUp
     | WriteFiles
     | Stop
     | Remove
@@ -198,6 +209,8 @@ def guard(project: Project, *, placed_in: str) -> Iterator[Step]:
 def write(project: Project, step: WriteFiles) -> Iterator[Step]:
     if project.files.has_users_text:
         yield KeepUsersText()
+    if project.files.before.backup_name:
+        yield BackUp(project.files.before.backup_name)
     if not project.files.has(step.texts):
         yield step
 

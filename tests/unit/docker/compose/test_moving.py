@@ -106,6 +106,19 @@ async def test_a_text_that_was_written_through_the_link_becomes_the_user_s_overr
     assert Path(".env").read_text() == f" COMPOSE_FILE=compose.yaml:{LINK}:compose.plait.yaml\n"
 
 
+async def test_a_text_that_was_appended_through_the_link_is_saved_before_the_file_is_written(read):
+    project, _ = await read()
+    texts = project.files.moved("shop", ["x-a: 1"], ["db"])
+    assert not texts.with_first_starts("h1", ["db"]).backup_name
+    project.files.folder.write(texts)
+    Path(LINK).write_text(edited := f"{texts.override}x-mine: 2\n")
+    project, clients = await read()
+    for step in steps.write(project, steps.WriteFiles(texts)):
+        Executor(project, clients).take(step)
+    assert [copy.read_text() for copy in Path().glob("*.bak")] == [edited]
+    assert Path(LINK).read_text() == texts.override
+
+
 async def test_a_dry_run_prints_the_steps_of_a_run_and_takes_none(read):
     project, _ = await read()
     project.files.folder.write(project.files.moved("shop", [], []))
