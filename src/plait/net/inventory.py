@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from plait.net.firewall import listing
 from plait.net.firewall.listing import NFT, Table
@@ -17,6 +18,7 @@ class Inventory:
 
     `device_sets`: the elements of the sets and maps that hold devices, by the table's and their own name. An
     ipset has the table "". The others are lines of ip(8), tc(8) and ss(8); `groups` are those of multicast.
+    `bridged_versions`: the IP versions in which the firewall sees the packets within a bridge.
     """
 
     tables: Sequence[Table] = ()
@@ -29,6 +31,8 @@ class Inventory:
     traffic_control: Sequence[str] = ()
     groups: Sequence[str] = ()
     sockets: Sequence[str] = ()
+    bridged_versions: Sequence[int] = ()
+    has_legacy_ebtables: bool = False
     failures: Sequence[str] = ()
 
     @property
@@ -53,8 +57,15 @@ def read() -> Inventory:
         traffic_control=_traffic_control(tools),
         groups=tools.ip("maddress"),
         sockets=tools.lines("ss", "--no-header", "--numeric", "--all", "--tcp", "--udp", "--raw", "--packet"),
+        bridged_versions=[version for version in versions if _filters_bridges(version)],
+        has_legacy_ebtables=any(Path("/sys/module").glob("ebtable_*/initstate")),
         failures=[*(" ".join(table.error.split()) for table in tables if table.error), *tools.failures],
     )
+
+
+def _filters_bridges(version: int) -> bool:
+    setting = Path(f"/proc/sys/net/bridge/bridge-nf-call-{'ip6' if version == 6 else 'ip'}tables")
+    return setting.exists() and setting.read_text().strip() == "1"
 
 
 class _Tools:

@@ -73,6 +73,11 @@ REFUSED = {
         'set dockers { type ifname; elements = { "$BRIDGE" }; }',
     ),
 }
+DELETED = {
+    "jump": Setting(*reversed(iptables("-t nat -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER"))),
+    "NAT": Setting(*reversed(iptables(f"-t nat -A POSTROUTING -s {SUBNET} ! -o $BRIDGE -j MASQUERADE"))),
+}
+"""Rules of Docker's that the operator has deleted."""
 USUAL = {
     "fail2ban": iptables(
         "-N f2b", "-A f2b -s 192.0.2.7 -j REJECT", "-A f2b -j RETURN", "-I DOCKER-USER -p tcp -j f2b"
@@ -189,6 +194,15 @@ def test_an_accepted_obstacle_opens_what_it_had_closed(operator: Operator, name)
         (id,) = re.findall(r"--accept (\w+)", operator.refusal())
         assert "(accepted)" in operator.server.adopt("web", "--accept", id)
         operator.is_as(everything)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", DELETED)
+def test_a_deleted_rule_of_docker_s_refuses_the_adoption(operator: Operator, name):
+    everything = operator.observe()
+    with operator.having(DELETED[name]):
+        assert operator.observe() != everything
+        assert "restart Docker" in operator.refusal()
 
 
 @pytest.mark.slow

@@ -64,6 +64,14 @@ def exceptions(table: Table, base: Chain, packet: Packet, bridges: Collection[st
             yield rule
 
 
+def lacks_jump(table: Table, base: Chain) -> bool:
+    """Whether Docker's translations of ports exist, but clients reach only its proxy."""
+    if base.hook != "prerouting" or "DOCKER" not in table.chains:
+        return False
+    has_ports = any(" -j DNAT " in rule for rule in table.chains["DOCKER"].rules)
+    return has_ports and "DOCKER" not in reached(table, [base.name])
+
+
 def overridden(table: Table, base: Chain, packet: Packet, bridges: Collection[str]) -> Iterator[str]:
     """Yield the translations of a packet that have no effect, because Docker's comes first."""
     number = _dockers_translation(table, base, packet, bridges)

@@ -57,7 +57,7 @@ _CHANGES = re.compile(
     r"-j (?!(ACCEPT|DROP|REJECT|RETURN|LOG|NFLOG)(?!\S))|(?<!-m) (set|dup|fwd|notrack|tproxy)\b(?!-)"
 )
 _ONLY_LEADS_ON = re.compile(r"(\b(jump|goto) \S+|\breturn|-j RETURN)$")
-_TO_GROUP = "replace it by a security group, which sees traffic within a network"
+TO_GROUP = "replace it by a security group, which sees traffic within a network"
 _TO_DOCKER_USER = "move it to DOCKER-USER, because Plait accepts its packets right behind Docker's jumps"
 _ZONES = re.compile(r"_(ZONES|POLICIES)")
 """The chains in which firewalld chooses a device's zone."""
@@ -207,12 +207,12 @@ class TableSearch:
         for base in (chain for chain in table.chains.values() if chain.hook and chain.kind == "filter"):
             if table.name.startswith("bridge "):
                 refusals = self._refusals(base, Packet(version=None, states=None))
-                yield from ((found.rule, _TO_GROUP) for found in refusals if self._is_for_ports(found))
+                yield from ((found.rule, TO_GROUP) for found in refusals if self._is_for_ports(found))
             elif base.hook in ("prerouting", "forward", "postrouting"):
                 yield from ((found.rule, _TO_DOCKER_USER) for found in self._passed_by(base))
                 for refusal in self._refusals(base, within):
                     if rule := self._between_containers(refusal):
-                        yield rule, _TO_GROUP
+                        yield rule, TO_GROUP
 
     def _refusals(self, base: Chain, packet: Packet) -> Iterator[Decision]:
         """Yield the operator's possible refusals, outside Docker's chains."""

@@ -5,6 +5,7 @@ import random
 import pytest
 from tests.unit.docker.adoption.servers import (
     checked,
+    container,
     iptables,
     nft,
     obstacle,
@@ -307,3 +308,35 @@ def test_no_unknown_words_hide_a_refusal_for_the_bridge(seed):
     words = "meta", "mark", "&", "0x1", ".", "{", "}", "@x", "<", "::", "1.2.3.999/77", "fib", ",", "²"
     rule = f'iifname "br-web" {" ".join(chance.choices(words, k=8))} drop'
     assert plan_for(nft(chance.choice(("prerouting", "input", "forward")), rule)).obstacles
+
+
+VETH = "7: veth0123abc@if6: <UP> mtu 1500 qdisc noqueue master br-web state UP"
+
+
+@pytest.mark.parametrize(
+    ("settings", "says"),
+    [
+        (
+            {"links": [VETH], "tables": [nft('ingress device "veth0123abc"', "drop", family="netdev")]},
+            "chain",
+        ),
+        ({"links": [VETH.replace("qdisc", "xdpgeneric qdisc")]}, "XDP program on 'veth0123abc'"),
+        ({"tables": [iptables("nat", "PREROUTING -j LOG", *NAT[1:])]}, "has no jump to DOCKER"),
+        ({"has_legacy_ebtables": True}, "ebtables-legacy is in use"),
+        ({"tables": [with_docker(), iptables("nat", NAT[0], *NAT[2:])]}, "would gain egress"),
+    ],
+)
+def test_a_setting_that_closes_without_the_bridge_s_name_is_an_obstacle(settings, says):
+    assert says in obstacle(checked(server(publishing()), Inventory(**settings)))
+
+
+@pytest.mark.parametrize(
+    ("to", "versions", "expected"),
+    [('oifname "eth0" ', [4], "refused"), ('oifname "eth0" ', [], "silent"), ("", [4], "silent")],
+)
+def test_a_default_drop_within_a_bridge_is_an_obstacle_if_the_firewall_sees_such_packets(
+    to, versions, expected
+):
+    table = nft("forward", f"ip saddr 172.18.0.0/16 {to}accept", "drop")
+    host = Inventory(tables=[table], bridged_versions=versions)
+    assert verdict(checked(server(container(), container("db")), host)) == expected
