@@ -47,7 +47,7 @@ class DeviceObject(DeviceFields, NamedObject):
         return replace(self, hosts=self.hosts or ("any",))
 
     def review(self, intent: Intent, project: Entities) -> Iterator[Exception]:
-        for doubt in intent.devices.review(self.expires):
+        for doubt in intent.devices.review(settings_of(self)["expires_at"]):
             if self.name not in project.names(Device).values():
                 yield doubt
 
