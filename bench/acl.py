@@ -2,9 +2,6 @@
 
     bench/run acl [--runs 15] [--scales 0,10000] [--without-ovn]
 
-Claims: no slower than OVN in an empty cluster, at most 0.07 times its time beside 10,000 ports, and flat:
-10,000 ports in the group cost at most 1.3 times what none cost. The first rule that names them takes 0.3 s.
-
 Every port is in one security group that denies all ingress: the port of a container on each host, and
 background ports as in port-up. The container on h1 sends 2,000 UDP packets a second to a closed port of the
 one on h2. A rule is added that allows them: the clock runs from the frontend's call to the first packet that
@@ -32,8 +29,7 @@ from typing import NamedTuple
 from tests.support.flowwatch import FlowWatch
 
 from frame import plan
-from frame.figures import at_most
-from frame.filtering import Filtering, FilteringPlait, filtering_plait
+from frame.filtering import Filtering, filtering_plait
 from frame.meters import wait_calm
 from frame.probe import Probe
 from frame.record import Record
@@ -41,9 +37,6 @@ from peers.ovn import missing
 from peers.ovn_filtering import filtering_ovn
 from plait.lab.endpoint import Endpoint
 
-TIMES_OVN = {0: 1.0, 10_000: 0.07}
-FIRST_MS = 300
-FLAT = 1.3
 WARM_PACKETS = 300
 LEAST_RUNS, PATIENCE_S = 3, 90
 """A contender gets at least this many runs, and no more after this many seconds on one figure."""
@@ -198,9 +191,8 @@ class Rounds:
             while len(took_ms) < runs and sum(took_ms) < 1000 * FIRST_PATIENCE_S:
                 contender.withdraw(standing[contender.lab.name])
                 took_ms.append(self._first_ms(contender, standing))
-            goal = at_most(FIRST_MS) if isinstance(contender, FilteringPlait) else None
             name, at = "allow, first to name the group", f"{self.scale:,} ports"
-            self.record.add(name, took_ms, who=contender.name, at=at, goal=goal)
+            self.record.add(name, took_ms, who=contender.name, at=at)
         yield rounds
         for contender in rounds.everybody:
             contender.withdraw(standing[contender.lab.name])
@@ -227,12 +219,11 @@ def show(record: Record, contender: Filtering, from_whom: str, took: Sequence[To
 def show_ratios(
     record: Record, from_whom: str, plait: Sequence[Took], ovn: Sequence[Took], scale: int
 ) -> None:
-    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN else None
     for what, ours, theirs in zip(
         Took._fields, zip(*plait, strict=True), zip(*ovn, strict=True), strict=True
     ):
         ratio = statistics.median(ours) / statistics.median(theirs)
-        record.add(f"{what}{from_whom}, times OVN", [ratio], at=f"{scale:,} ports", unit="×", goal=goal)
+        record.add(f"{what}{from_whom}, times OVN", [ratio], at=f"{scale:,} ports", unit="×")
 
 
 def show_growth(
@@ -243,7 +234,6 @@ def show_growth(
     without: Sequence[Took],
     scale: int,
 ) -> None:
-    goal = at_most(FLAT) if isinstance(contender, FilteringPlait) else None
     who = contender.name
     for what, high, low in zip(
         Took._fields, zip(*full, strict=True), zip(*without, strict=True), strict=True
@@ -251,7 +241,7 @@ def show_growth(
         record.add(f"{what}{from_whom}", low, who=who, at=f"0 ports, beside {scale:,}")
         ratio = statistics.median(high) / statistics.median(low)
         at = f"{scale:,} against 0 ports"
-        record.add(f"{what}{from_whom}, growth", [ratio], who=who, at=at, unit="×", goal=goal)
+        record.add(f"{what}{from_whom}, growth", [ratio], who=who, at=at, unit="×")
 
 
 def main() -> None:

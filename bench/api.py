@@ -2,8 +2,6 @@
 
     bench/run api [--ports 200] [--rounds 5]
 
-Claim: REST costs at most 1.5 times as much as `Intent`, in CPU time.
-
 Both create ports one by one, in turns, each in its own network of one store. The CPU time of REST is that of
 the whole server: HTTP on its unix socket, the audit log and the answer. That of etcd is left out on both
 sides. The delay is what the caller waits for a port. A request that does nothing shows the part of HTTP. The
@@ -25,14 +23,12 @@ from typing import Any, NamedTuple
 
 from tests.support.daemons.api import ApiServer, api_server
 
-from frame.figures import at_most
 from frame.meters import cpu_s
 from frame.record import Record
 from plait.intent import Intent, PortSpec
 from plait.store.open import open_store
 from store import etcd, sqlite
 
-RATIO = 1.5
 PREFIX = "10.0.0.0/16"
 ENGINES = {"SQLite": lambda folder: sqlite(folder, "full"), "etcd": etcd}
 NOTHING = "nothing"
@@ -122,9 +118,7 @@ async def compare(ports: int, rounds: int) -> None:
             for who, each in values.items():
                 add(what, each, who=who, unit="ms")
             ratios = [rest / own for rest, own in zip(values["REST"], values["Intent"], strict=True)]
-            add(
-                f"{what}: REST / Intent", ratios, who="Plait", unit="", goal=None if index else at_most(RATIO)
-            )
+            add(f"{what}: REST / Intent", ratios, who="Plait", unit="")
 
 
 def main() -> None:

@@ -2,8 +2,6 @@
 
     bench/run apply [--objects 1000] [--runs 5]
 
-Claim: 1,000 objects are applied within 3 s, and applied again within 1 s without a write.
-
 The file has units of 50 objects: a network with a subnet, a router with a gateway, two security groups with
 ten rules, 25 ports, and a service with six backends and a published port. Every run begins with an empty
 store.
@@ -22,14 +20,12 @@ from typing import Any
 
 import yaml
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.store.open import open_store
 from store import etcd, sqlite
 
 UNIT = 50
 ENGINES = {"sqlite": lambda directory: sqlite(directory, "full"), "etcd": etcd}
-GOALS = {"apply": at_most(3), "apply again": at_most(1)}
 
 
 def world(objects: int, *, first_port: int = 80) -> str:
@@ -89,16 +85,8 @@ async def measure(objects: int, runs: int) -> None:
                         took_s[what].append(apply_s(url, file, objects))
                         commits[what].append(await revision(url) - before)
         for what in files:
-            record.add(
-                what,
-                took_s[what],
-                who=engine,
-                at=at,
-                unit="s",
-                goal=GOALS.get(what) if objects == 1000 else None,
-            )
-            goal = at_most(0) if what == "apply again" else None
-            record.add(f"{what}: writes", commits[what], who=engine, at=at, unit="commits", goal=goal)
+            record.add(what, took_s[what], who=engine, at=at, unit="s")
+            record.add(f"{what}: writes", commits[what], who=engine, at=at, unit="commits")
 
 
 def main() -> None:

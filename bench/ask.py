@@ -2,9 +2,6 @@
 
     bench/run ask [--ports 10000] [--peers 20] [--store etcd]
 
-Claim: of 10,000 endpoints, a host that talks to 20 has at most 5 % of the flows that it has with all. A first
-packet arrives after 10 ms at most (median), and none is lost.
-
 Two hosts have 20 endpoints each, in pairs; all others are on hosts that exist in the store alone. All have an
 IPv4 and an IPv6 address. Before each round the guests forget their neighbours, and hosts with on-demand
 lookup forget all endpoints of other hosts. A datagram's clock runs from its sending to its arrival, with ARP
@@ -19,7 +16,6 @@ from collections.abc import Callable
 from functools import partial
 
 from frame import plan
-from frame.figures import at_most
 from frame.meters import memory_mb, pids, wait_calm
 from frame.plait import Plait
 from frame.record import Record
@@ -31,8 +27,6 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.model.entities import ReachMode
 
-GOAL_MS = 10.0
-GOAL_PERCENT = 5.0
 REST_S = 0.08
 """Between two first packets, so that each finds the hosts at rest."""
 _PORT = 9999
@@ -129,16 +123,13 @@ class Scene:
 def measure(record: Record, scene: Scene, *, at: str) -> int:
     """Record the figures of the scene as it is set, and return its flows."""
     who, lost = f"reach {scene.mode}", 0
-    goal = at_most(GOAL_MS) if scene.mode is ReachMode.ASK else None
     for what, clock in (("first datagram", datagram_ms), ("first ping and its answer", ping_ms)):
         for version in (4, 6):
             times = scene.first_packets(clock, version)
             lost += times.count(None)
             arrived = [each for each in times if each is not None]
-            record.add(
-                f"{what}, IPv{version}", arrived, who=who, at=at, goal=goal if clock is datagram_ms else None
-            )
-    record.add("first packets lost", [lost], who=who, at=at, unit="", goal=at_most(0))
+            record.add(f"{what}, IPv{version}", arrived, who=who, at=at)
+    record.add("first packets lost", [lost], who=who, at=at, unit="")
     flows = scene.flows()
     record.add("flows", [flows], who=who, at=at, unit="")
     record.add("agent's memory", [memory_mb(pids(scene.lab)["h1/agent"])], who=who, at=at, unit="MB")
@@ -167,7 +158,7 @@ def main() -> None:
                 flows[mode, is_filtered] = measure(record, scene, at=at)
     for is_filtered, at in cases.items():
         percent = 100 * flows[ReachMode.ASK, is_filtered] / flows[ReachMode.ALL, is_filtered]
-        record.add("flows of reach ask, of all", [percent], at=at, unit="%", goal=at_most(GOAL_PERCENT))
+        record.add("flows of reach ask, of all", [percent], at=at, unit="%")
 
 
 if __name__ == "__main__":

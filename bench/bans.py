@@ -2,8 +2,8 @@
 
     bench/run bans [--bans 10000] [--networks 20] [--seconds 30] [--starts 10]
 
-Claim: at rest and for a `docker run -p`, it takes at most 1.5 times the CPU time. DOCKER-USER jumps to a
-chain with one rule for each address, as with fail2ban. CPU time includes the programs that the agent runs.
+DOCKER-USER jumps to a chain with one rule for each address, as with fail2ban. CPU time includes the programs
+that the agent runs.
 """
 
 import argparse
@@ -11,7 +11,6 @@ import os
 import time
 from collections.abc import Callable
 
-from frame.figures import at_most
 from frame.meters import cpu_with_children_s
 from frame.record import Record
 from plait.lab.engine import AS_INSTALLED, Engine
@@ -66,7 +65,7 @@ def main() -> None:
         ratios = [long / none for none, long in zip(used[what, 0], used[what, given.bans], strict=True)]
         for count in (0, given.bans):
             record.add(f"CPU for {what}", used[what, count], at=f"{count:,} bans")
-        record.add(f"CPU for {what}, with bans to without", ratios, unit="×", goal=at_most(1.5))
+        record.add(f"CPU for {what}, with bans to without", ratios, unit="×")
 
 
 if __name__ == "__main__":

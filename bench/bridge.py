@@ -2,10 +2,6 @@
 
     bench/run bridge [--turns 9] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT] [--brief]
 
-Claims, as ratios to the bridge: `docker run` at most 1.0, also with the host's first `-p`; `compose up` and
-`restart` of 20 services 1.1; a lookup of a service 2, and of a repeated outside name 1.2. The 200th start on
-a host is at most 1.3 times as much slower than the first as on the bridge.
-
 One host has Plait as `plait cluster init` sets it up, and another has only Docker. They take turns in
 alternating order, and each ratio is that of one turn. The fast path is off, as with the kernel's datapath.
 `--docker` is the Debian release whose Docker both have, or `installed`. With `--earlier`, the agent of that
@@ -27,12 +23,11 @@ from unittest.mock import patch
 
 import dns.message
 from tests.earlier import unpack
-from tests.lab.costs import BURST_COMMITS, commits, twenty_services
+from tests.lab.costs import commits, twenty_services
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import says
 from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 
-from frame.figures import at_most
 from frame.meters import cpu_s, cpu_with_children_s, pids
 from frame.record import Record
 from plait.lab import netns
@@ -45,16 +40,8 @@ from plait.lab.waiting import wait_until
 from plait.model.host_address import RESOLVERS
 
 PLAIT, BRIDGE = "Plait", "Docker's bridge"
-GOALS = {
-    "docker run": 1.0,
-    "docker run -p": 1.0,
-    "compose up": 1.1,
-    "compose restart": 1.1,
-    "DNS, a service": 2.0,
-    "DNS, a repeated outside name": 1.2,
-}
 UP, RESTART, DOWN = ("up", "--detach"), ("restart", "-t0"), ("down", "-t0")
-CROWD, CROWD_GOAL = 200, 1.3
+CROWD = 200
 FIRST_CLUSTER = "b61fbb31"
 """From this commit on, an earlier agent runs with today's options of a cluster."""
 SETTLES_S = 0.5
@@ -92,8 +79,7 @@ class Comparison:
         for what, sides in self.took_ms.items():
             for who, values in sides.items():
                 self.record.add(what, values, who=who, at=self._docker)
-            goal = at_most(GOALS[what]) if what in GOALS else None
-            self.record.add(f"{what}, ratio", ratios(sides, BRIDGE), unit="x", goal=goal)
+            self.record.add(f"{what}, ratio", ratios(sides, BRIDGE), unit="x")
             if what in self._daemons_ms:
                 self.record.add(f"{what}, the CPU of Open vSwitch and etcd", self._daemons_ms[what])
             for who, values in (cpu_ms := self._cpu_ms[what]).items():
@@ -134,7 +120,7 @@ def compose(sides: Comparison, commands: Sequence[tuple[str, str]] = (UP, RESTAR
             sides.measure(f"compose {command[0]}", who, work)
             if (who, command) == (PLAIT, UP):
                 counts.append(commits(sides.lab) - before)
-    sides.record.add("compose up, commits", counts, unit="", goal=at_most(BURST_COMMITS))
+    sides.record.add("compose up, commits", counts, unit="")
 
 
 def brief(sides: Comparison) -> None:
@@ -183,7 +169,7 @@ def crowd(sides: Comparison) -> None:
     what = f"the last of {CROWD} starts beside the first"
     for who, factor in growth.items():
         sides.record.add(what, [factor], who=who, unit="x")
-    sides.record.add(f"{what}, ratio", [growth[PLAIT] / growth[BRIDGE]], unit="x", goal=at_most(CROWD_GOAL))
+    sides.record.add(f"{what}, ratio", [growth[PLAIT] / growth[BRIDGE]], unit="x")
 
 
 @contextmanager

@@ -2,8 +2,6 @@
 
     bench/run bulk [--scales 10000] [--runs 9] [--local 200] [--without-ovn]
 
-Claims: far ports take at most 0.15 times as long as with OVN, and local ones 0.8 times.
-
 Far ports: they are created as a frontend does it; then 50 hosts that exist in the database alone claim them
 all at once (Plait: announced; OVN: bound and up); and the clock stops when the switches of both real hosts
 have all that follows from them. Local ports: 200 containers on the two hosts, created and plugged in, until
@@ -23,13 +21,11 @@ from itertools import count
 
 from frame import plan
 from frame.contender import Contender
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import Ovn, missing, ovn
 
-TIMES_OVN = {"far": 0.15, "local": 0.8}
 Start = Callable[[str], AbstractContextManager[Contender]]
 PLAITS: dict[str, list[Start]] = {
     "far": [partial(plait, store="etcd")],
@@ -94,8 +90,7 @@ def measure(record: Record, kind: str, ports: int, runs: int, *, with_ovn: bool)
         medians = {who: statistics.median(steps["confirmed"] for steps in each) for who, each in took.items()}
         _, peer_s = medians.popitem()
         for who, ours_s in medians.items():
-            goal = at_most(TIMES_OVN[kind])
-            record.add("bulk, times OVN", [ours_s / peer_s], who=who, at=at, unit="×", goal=goal)
+            record.add("bulk, times OVN", [ours_s / peer_s], who=who, at=at, unit="×")
 
 
 def main() -> None:

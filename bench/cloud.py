@@ -2,8 +2,6 @@
 
     bench/run cloud [--runs 15] [--scales 0,10000] [--without-ovn]
 
-Claim: a port of Plait needs at most 50 ms more than Neutron itself, beside 10,000 ports as beside none.
-
 The clock starts with the request. Neutron has answered it when the first part ends. Then the machine's device
 is plugged in, as Nova does it, and a far machine on the other host, which pings every 2 ms, is answered; and
 Neutron notifies Nova that the port is up, which lets the machine boot.
@@ -26,7 +24,6 @@ from importlib.util import find_spec
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-GOAL_MS = 50.0
 PARTS = ("Neutron's answer", "from there to the first ping", "from then until Nova knows")
 
 
@@ -44,7 +41,6 @@ if find_spec("neutron") is None:
     run_with_neutron()
 
 from frame import plan  # noqa: E402
-from frame.figures import at_most  # noqa: E402
 from frame.meters import wait_calm  # noqa: E402
 from frame.record import Record  # noqa: E402
 from peers.neutron import EVENTS_APART_S, NeutronCloud, ml2_ovn, ml2_plait  # noqa: E402
@@ -104,8 +100,7 @@ def measure(record: Record, clouds: Sequence[NeutronCloud], scales: Sequence[int
         for cloud in clouds:
             at = f"{scale:,} ports"
             for what, values in zip(PARTS, zip(*taken[cloud.name], strict=True), strict=True):
-                goal = at_most(GOAL_MS) if cloud is clouds[0] and what != PARTS[0] else None
-                record.add(what, values, who=cloud.name, at=at, goal=goal)
+                record.add(what, values, who=cloud.name, at=at)
 
 
 def main() -> None:

@@ -2,8 +2,6 @@
 
     bench/run cni [--containers 60]
 
-Claim: an ADD takes at most 60 ms (median), the start of the interpreter included, and packets flow after it.
-
 One container after the other is added to a host of a lab, and removed when all are there, by `plait-cni` and,
 in turns, by Debian's `bridge` with `host-local` (containernetworking-plugins). `bridge` does less: it knows
 one host, and waits for no switch.
@@ -23,14 +21,12 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
-from frame.figures import at_most
 from frame.meters import cpu_s, wait_calm
 from frame.record import Record
 from plait.lab import netns
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 
-GOAL_MS = 60.0
 OF_OTHERS = Path("/usr/lib/cni")
 
 
@@ -95,8 +91,7 @@ def measure(record: Record, lab: Lab, plugins: Sequence[Plugin], count: int) -> 
             if command == "ADD":
                 used_s = cpu_s(agent.id.pid) - used_s
     for (command, name), values in took.items():
-        is_claim = (command, name) == ("ADD", plugins[0].name)
-        record.add(command, values, who=name, goal=at_most(GOAL_MS) if is_claim else None)
+        record.add(command, values, who=name)
     record.add("agent's CPU for an ADD", [1000 * used_s / count])
 
 

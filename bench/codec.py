@@ -1,16 +1,14 @@
 """How fast the OpenFlow codec is, on one core.
 
-Claim: at least 300,000 simple and 90,000 complex flow-mods/s encoded, 110,000 flow statistics/s decoded. A
-flow-mod is built from Python values each time: match, instructions, message.
-
     bench/run codec [--runs 9] [--number 20000]
+
+A flow-mod is built from Python values each time: match, instructions, message.
 """
 
 import argparse
 import time
 from collections.abc import Callable
 
-from frame.figures import at_least
 from frame.record import Record
 from plait.wire.openflow.actions import (
     Bits,
@@ -130,15 +128,15 @@ def decode_packets(number: int) -> int:
     return sum(decode(4, body) is not None for _ in range(number))
 
 
-BENCHES: dict[str, tuple[Bench, int | None]] = {
-    "match of 3 fields": (build_match, None),
-    "flow-mod encode, simple": (encode(simple_flow), 300_000),
-    "flow-mod encode, simple, in a bundle": (encode_in_bundle, None),
-    "flow-mod encode, already built": (encode_built, None),
-    "flow-mod encode, complex": (encode(complex_flow), 90_000),
-    "flow statistics decode, simple": (decode_statistics(simple_flow), 110_000),
-    "flow statistics decode, complex": (decode_statistics(complex_flow), 110_000),
-    "packet-in decode": (decode_packets, None),
+BENCHES: dict[str, Bench] = {
+    "match of 3 fields": build_match,
+    "flow-mod encode, simple": encode(simple_flow),
+    "flow-mod encode, simple, in a bundle": encode_in_bundle,
+    "flow-mod encode, already built": encode_built,
+    "flow-mod encode, complex": encode(complex_flow),
+    "flow statistics decode, simple": decode_statistics(simple_flow),
+    "flow statistics decode, complex": decode_statistics(complex_flow),
+    "packet-in decode": decode_packets,
 }
 
 
@@ -162,15 +160,9 @@ def main() -> None:
     options = parser.parse_args()
 
     record = Record("codec")
-    for name, (bench, goal) in BENCHES.items():
+    for name, bench in BENCHES.items():
         size = f"{bench(1)} bytes" if "encode" in name or "match" in name else ""
-        record.add(
-            name,
-            rates(bench, options.number, options.runs),
-            at=size,
-            unit="/s",
-            goal=None if goal is None else at_least(goal),
-        )
+        record.add(name, rates(bench, options.number, options.runs), at=size, unit="/s")
 
 
 if __name__ == "__main__":

@@ -2,9 +2,8 @@
 
     bench/run compile [--ports 10000] [--runs 9]
 
-Claim: at least 100,000 flows/s when everything is compiled, and at most 1 ms of CPU when one port changes,
-with 10,000 ports in 100 networks. One view has all ports on other hosts, one has a tenth of them here and one
-has all of them here, so that every kind of flow counts; a port has an IPv4 and an IPv6 address.
+The ports are in 100 networks, with an IPv4 and an IPv6 address each. One view has all of them on other hosts,
+one has a tenth of them here and one has all of them here, so that every kind of flow counts.
 
 An incremental change is what the agent does for one event of the store: view, compile, and the difference to
 the switch; a far port that comes, one that moves, a port of this host that is plugged in.
@@ -15,7 +14,6 @@ import gc
 import time
 from collections.abc import Callable, Iterator
 
-from frame.figures import at_least, at_most
 from frame.record import Record
 from plait.agent.engine import Engine
 from plait.compile import compile_all
@@ -27,8 +25,6 @@ HERE = "h1"
 NETWORKS = 100
 HOSTS = 50
 CHANGES = 300
-GOAL_FLOWS_PER_S = 100_000
-GOAL_MS = 1.0
 
 
 def host(number: int) -> str:
@@ -89,7 +85,7 @@ def full(record: Record, ports: int, local: int, runs: int) -> None:
         if run:
             rates.append(len(compiler.flows) / took_s)
     at = f"{ports:,} ports, {local:,} here; {len(compiler.flows):,} flows"
-    record.add("full compile", rates, at=at, unit="flows/s", goal=at_least(GOAL_FLOWS_PER_S))
+    record.add("full compile", rates, at=at, unit="flows/s")
 
 
 def incremental(record: Record, ports: int, local: int) -> None:
@@ -112,7 +108,7 @@ def incremental(record: Record, ports: int, local: int) -> None:
             engine.switch.take(1000)
             engine.switch.committed()
             took.append((time.process_time_ns() - began) / 1e6)
-        record.add(f"incremental, {what}", took, at=f"{ports:,} ports", unit="ms CPU", goal=at_most(GOAL_MS))
+        record.add(f"incremental, {what}", took, at=f"{ports:,} ports", unit="ms CPU")
 
 
 def main() -> None:

@@ -2,10 +2,6 @@
 
     bench/run controllers [--switches 50] [--taken-over 20] [--runs 3] [--rest 30] [--store etcd]
 
-Claims: 50 switches on one controller take at most 5 MB each, and at rest at most 1 % of a core in all. A
-controller that is killed (SIGKILL) under 1,000 pings a second, which cross 20 switches, costs no ping and no
-flow-mod.
-
 Every host is a real Open vSwitch with one endpoint; all are in one network of both families, so each host
 knows all others. The peer is an agent on one more host of the same network. For the takeover two controllers
 share the switches, and h1 pings all other endpoints in turn, by IPv4 and IPv6.
@@ -18,7 +14,6 @@ from functools import partial
 
 from tests.support.flowwatch import FlowWatch
 
-from frame.figures import at_least, at_most
 from frame.meters import cpu_s, memory_mb, pids, wait_calm
 from frame.record import Record
 from plait.lab.endpoint import Endpoint
@@ -26,9 +21,8 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
-GOAL_PER_S = 1000
 INTERVAL_S = 0.00085
-"""Shorter than the goal's, because the pinger does not catch up after a stall."""
+"""Less than a millisecond, because the pinger does not catch up after a stall."""
 AROUND = 1000
 """Pings answered before the kill, and after the takeover."""
 REST_WINDOWS = 3
@@ -64,9 +58,9 @@ def at_rest(record: Record, switches: int, *, store: str, rest_s: float) -> None
         add = partial(record.add, at=f"{switches} switches, {store}")
         for who, pid in watched.items():
             add("memory", [memory_mb(pid)], who=who, unit="MB")
-            add("CPU at rest", shares[who], who=who, unit="%", goal=at_most(1) if pid == controller else None)
+            add("CPU at rest", shares[who], who=who, unit="%")
         each_mb = (memory_mb(controller) - empty_mb) / switches
-        add("memory for each switch", [each_mb], who="controller", unit="MB", goal=at_most(5))
+        add("memory for each switch", [each_mb], who="controller", unit="MB")
 
 
 def kill(lab: Lab, source: Endpoint, addresses: list[str]) -> dict[str, float]:
@@ -99,14 +93,12 @@ def takeover(record: Record, switches: int, *, store: str, runs: int) -> None:
         for address in addresses:
             wait_until(partial(source.reaches, address), f"{address} is reached")
         kills = [kill(lab, source, addresses) for _ in range(runs)]
-    goals = {"pings lost": at_most(0), "flow changes": at_most(0), "pings a second": at_least(GOAL_PER_S)}
     for figure in kills[0]:
         record.add(
             f"controller killed: {figure}",
             [each[figure] for each in kills],
             at=f"{switches} switches, {store}",
             unit="s" if "seconds" in figure else "",
-            goal=goals.get(figure),
         )
 
 

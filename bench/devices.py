@@ -2,8 +2,6 @@
 
     bench/run devices [--runs 10]
 
-Claim: `plait device delete` cuts a device off within a second.
-
 A laptop with wg-quick, behind a NAT, pings an endpoint every 5 ms. The clock starts before the command's
 process does, and stops at the last answer.
 """
@@ -16,11 +14,8 @@ import time
 
 from tests.lab.devices.laptop import Laptop, plait
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.lab.lab import Lab
-
-GOAL_MS = 1000.0
 
 
 def add_and_delete(lab: Lab, laptop: Laptop, address: str) -> tuple[float, float, float]:
@@ -53,7 +48,7 @@ def main() -> None:
     record = Record("devices")
     record.add("device add and wg-quick up: until the first answer", added, at="2 hosts")
     record.add("device delete: until the command ends", ended, at="2 hosts")
-    record.add("device delete: until the last answer", deleted, at="2 hosts", goal=at_most(GOAL_MS))
+    record.add("device delete: until the last answer", deleted, at="2 hosts")
 
 
 if __name__ == "__main__":

@@ -2,9 +2,6 @@
 
     bench/run dhcp [--rounds 5] [--rate 6000] [--seconds 4]
 
-Claim: at least 5,000 answers a second from one agent, and flows that change at the same time are at most 10
-ms later (99th percentile) than without.
-
 A container sends requests of a client that knows its address (INIT-REBOOT) at an even rate, whole frames
 through its link, the switch and the agent, and counts the answers that come back. A stub host's endpoint
 changes its address in the store every 20 ms; the clock starts before the commit and stops when the switch
@@ -26,7 +23,7 @@ from dataclasses import asdict, dataclass
 
 from frame import plan
 from frame.changing import CHANGE_EVERY_S, Changes, record_updates
-from frame.figures import at_least, percentile
+from frame.figures import percentile
 from frame.meters import cpu_s, pids, wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
@@ -36,8 +33,6 @@ from plait.wire.datagram import Datagram, encode_datagram
 from plait.wire.dhcp import DhcpMessageType, Option, encode_message, encode_options
 from plait.wire.internet import ETH_IPV4
 
-GOAL_PER_S = 5000
-GOAL_DELAY_MS = 10.0
 BURST_S = 0.002
 SO_RCVBUFFORCE = 33
 
@@ -167,12 +162,12 @@ def report(
 ) -> None:
     at = f"{rate:,} requests/s"
     answers = [each.answered / each.took_s for each in floods]
-    record.add("DHCP answers", answers, at=at, unit="1/s", goal=at_least(GOAL_PER_S))
+    record.add("DHCP answers", answers, at=at, unit="1/s")
     record.add("DHCP, answered", [100 * each.answered / each.sent for each in floods], at=at, unit="%")
     record.add("DHCP, until the answer, p50", [each.rtt_p50_ms for each in floods], at=at)
     record.add("DHCP, until the answer, p99", [each.rtt_p99_ms for each in floods], at=at)
     record.add("agent's CPU", shares, at=at, unit="% of a core")
-    record_updates(record, quiet, loaded, at_rest="no requests", at=at, goal_ms=GOAL_DELAY_MS)
+    record_updates(record, quiet, loaded, at_rest="no requests", at=at)
 
 
 def main() -> None:

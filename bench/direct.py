@@ -3,8 +3,6 @@
     bench/run direct [--runs 5] [--seconds 1]     the userspace datapath, or the kernel's where there is one
     scripts/kernel -- bench/run direct            the kernel's datapath, on any machine
 
-Claim: none. It shows where the transport pays, and where it does not.
-
 "vxlan" shares its hosts with the direct networks. "vxlan at its best" has its own hosts: with the fast path
 beside the userspace datapath, and with the underlay's address on the NIC in the kernel's. The pairs of
 containers take turns, and the CPU time is that of the whole machine.

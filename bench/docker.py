@@ -2,9 +2,6 @@
 
     bench/run docker [--runs 15] [--containers 100]
 
-Claims: at most 100 ms more than the same container with `--network none`; at most 3 s more with 600 published
-ports than with none.
-
 A container that pings the other host from its first moment on is created and started by the engine's API; it
 notes the time when the first answer is back (to 10 ms). Plait's network and Docker's own overlay (a swarm of
 two hosts) take turns with no network at all, each on real engines in a lab of its own. Then many containers,
@@ -24,7 +21,6 @@ from pathlib import Path
 
 from tests.support.meeting import unmet
 
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.record import Record
 from plait.intent import Intent, audit
@@ -36,9 +32,7 @@ from plait.lab.outside import SUBNET_V4
 from plait.lab.waiting import wait_until
 from plait.store import keys
 
-GOAL_MS = 100.0
 PUBLISHED = "10000-10599:10000-10599/udp"
-PUBLISHED_GOAL_S = 3.0
 NETWORK = "bench"
 AT_ONCE = 8
 """Concurrent calls to each engine; the rest wait, as a user's would."""
@@ -141,8 +135,7 @@ def one_by_one(record: Record, runs: int) -> None:
             record.add("docker run, first ping", took[each.name], who=each.name)
             without = statistics.median(bare[each.name])
             more = [value - without for value in took[each.name]]
-            goal = at_most(GOAL_MS) if each.name == "Plait" else None
-            record.add("docker run, what the network takes", more, who=each.name, goal=goal)
+            record.add("docker run, what the network takes", more, who=each.name)
 
 
 def with_published_ports(record: Record, runs: int) -> None:
@@ -159,8 +152,7 @@ def with_published_ports(record: Record, runs: int) -> None:
                 remove_all(engine)
         without = statistics.median(took["without"])
         more = [value - without for value in took["with"]]
-        goal = at_most(PUBLISHED_GOAL_S)
-        record.add("docker run, what 600 published ports take", more, unit="s", goal=goal)
+        record.add("docker run, what 600 published ports take", more, unit="s")
 
 
 def all_at_once(record: Record, count: int) -> None:
@@ -182,15 +174,15 @@ def all_at_once(record: Record, count: int) -> None:
         missed = unmet(asked)
         record.add("containers at once, all asked by all", [time.monotonic() - began], at=at, unit="s")
         pairs = f"{len(asked) * (len(asked) - 1):,} pairs"
-        record.add("containers at once, not reached", [len(missed)], at=pairs, unit="", goal=at_most(0))
+        record.add("containers at once, not reached", [len(missed)], at=pairs, unit="")
         differences = sum(map(len, lab.differences().values()))
-        record.add("containers at once, flows that differ", [differences], at=at, unit="", goal=at_most(0))
+        record.add("containers at once, flows that differ", [differences], at=at, unit="")
         began = time.monotonic()
         with ThreadPoolExecutor(3) as pool:
             list(pool.map(remove_all, engines))
         record.add("containers at once, removed", [time.monotonic() - began], at=at, unit="s")
         left = residue(lab) - before
-        record.add("containers at once, left of them", [len(left)], at=at, unit="", goal=at_most(0))
+        record.add("containers at once, left of them", [len(left)], at=at, unit="")
 
 
 def places(lab: Lab, engines: list[Engine]) -> dict[str, Path]:

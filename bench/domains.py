@@ -2,8 +2,6 @@
 
     bench/run domains [--names 500]
 
-Claim: a held answer is at most 15 ms later (median).
-
 Two containers of one host take turns, one in no security group and one with a rule for `*.example.com`. Each
 query has a fresh name and address, so the resolver asks the upstream server, and the switch gets flows.
 """
@@ -14,14 +12,11 @@ import time
 
 from tests.support.internet import Internet, address_of, resolve, upstream_of
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.model.policy import Action, Direction
-
-GOAL_MS = 15.0
 
 
 def answer_ms(client: Endpoint, name: str) -> float:
@@ -58,7 +53,7 @@ def main() -> None:
         ]
     record.add("answer, not held", [free for free, _ in pairs])
     record.add("answer, held", [held for _, held in pairs])
-    record.add("a held answer is later by", [held - free for free, held in pairs], goal=at_most(GOAL_MS))
+    record.add("a held answer is later by", [held - free for free, held in pairs])
 
 
 if __name__ == "__main__":

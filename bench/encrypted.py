@@ -4,7 +4,7 @@
     bench/run encrypted [--runs 9] [--megabytes 50] [--datagrams 10000]      this machine's
     PATH=$(scripts/unpack sid wireguard-go)/usr/bin:$PATH bench/run encrypted     the newest wireguard-go
 
-It has no goal, because User Mode Linux lacks the ciphers' instructions. `instructions.py` has the goals.
+User Mode Linux lacks the ciphers' instructions, so `instructions.py` says more about servers.
 
 Four hosts with one NIC each run Docker as it is installed. Two have Plait as `plait cluster init` leaves it.
 The other two have no agent: they route their bridges over WireGuard, and form a swarm. A published port is

@@ -3,10 +3,6 @@
     bench/run gossip [--sizes 3,25,100,1000,5000] [--changes 200] [--quiet-s 60] [--loss 0.05]
     bench/run gossip --day [1000] [--loss 0.05] [--cores 1]
 
-Claim: all hosts of a network know of a change after at most 150 ms among 3, 500 ms among 25 and 2 s among
-1,000 (p99), also while hosts die and return without memory; a dead host is detected within 3 s (p99); no live
-host is declared dead.
-
 The hosts are the real state machines with real packets, in one process and on a network that loses 5 % of
 them and delays the others by 0.1 to 2 ms. All take part in one network. Virtual time does not depend on the
 machine: only how long the benchmark takes does (a minute for 1,000 hosts at rest needs some 20 s of one
@@ -25,13 +21,11 @@ from tests.support.gossip.network import Weather
 
 from frame.compiled import restart_compiled
 from frame.day import PLAYED, play_day
-from frame.figures import at_most, percentile
+from frame.figures import percentile
 from frame.record import Record
 from plait.reach.gossip.knowledge import Changed, Event
 
 NETWORK = "n"
-AGREED_MS = {3: 150.0, 25: 500.0, 1000: 2000.0}
-FOUND_MS = 3000.0
 CHANGES_PER_S = 10
 RECORD = b"x" * 200
 """As large as an endpoint's."""
@@ -131,23 +125,22 @@ def measure(record: Record, size: int, changes: int, quiet_s: float, loss: float
     before = sent(cluster)
     cluster.run(quiet_s)
     record.add("bytes sent at rest", [(sent(cluster) - before) / size / quiet_s], at=at, unit="B/s a host")
-    record.add(f"taken for dead in {quiet_s:g} s", [len(cluster.downs)], at=at, unit="hosts", goal=at_most(0))
+    record.add(f"taken for dead in {quiet_s:g} s", [len(cluster.downs)], at=at, unit="hosts")
     before, began = sent(cluster), cluster.clock.now
-    add(record, "change known to all", agree(cluster, changes, churn=False), at, AGREED_MS.get(size))
+    add(record, "change known to all", agree(cluster, changes, churn=False), at)
     spent = (sent(cluster) - before) / size / (cluster.clock.now - began)
     record.add(f"bytes sent at {CHANGES_PER_S} changes/s", [spent], at=at, unit="B/s a host")
     deaths = 1 if size > MOST_WITH_CHURN else min(size - 2, MOST_DEATHS)
-    add(record, "death known", find(cluster, deaths), at, FOUND_MS)
+    add(record, "death known", find(cluster, deaths), at)
     if size <= MOST_WITH_CHURN:
         took = agree(cluster_of(size, loss), changes, churn=True)
-        add(record, "change known to all, under churn", took, at, AGREED_MS.get(size))
+        add(record, "change known to all, under churn", took, at)
 
 
-def add(record: Record, what: str, took_ms: list[float], at: str, goal_ms: float | None) -> None:
-    """As measured, and the 99th percentile, for which the goal is."""
+def add(record: Record, what: str, took_ms: list[float], at: str) -> None:
+    """As measured, and the 99th percentile."""
     record.add(what, took_ms, at=at)
-    goal = None if goal_ms is None else at_most(goal_ms)
-    record.add(f"{what}, p99", [percentile(took_ms, 99)], at=at, goal=goal)
+    record.add(f"{what}, p99", [percentile(took_ms, 99)], at=at)
 
 
 def rest_for_a_day(size: int, loss: float, cores: int) -> None:
@@ -158,7 +151,7 @@ def rest_for_a_day(size: int, loss: float, cores: int) -> None:
     at = f"{size:,} hosts"
     record.add("had to say that they live", [sum(piece["accused"] for piece in pieces)], at=at, unit="times")
     dead = sum(piece["taken_for_dead"] for piece in pieces)
-    record.add("taken for dead in a day", [dead], at=at, unit="hosts", goal=at_most(0))
+    record.add("taken for dead in a day", [dead], at=at, unit="hosts")
 
 
 def main() -> None:

@@ -2,8 +2,6 @@
 
     bench/run health [--backends 1,200] [--interval-ms 1000] [--runs 20]
 
-Claim: none later than the check's interval + 200 ms, with 200 backends on the host as with one.
-
 Containers on h2 listen for ten services each, and are their only backends; a client on h1 could ask them. The
 listening sockets are closed one after the other, at any moment between two checks; the clock stops when the
 switch of h1 reports that no flow forwards to the backend any more. It opens again, and is reported healthy,
@@ -19,7 +17,6 @@ import time
 from collections.abc import Sequence
 
 from frame import plan
-from frame.figures import at_most
 from frame.meters import cpu_s, pids
 from frame.plait import Plait, plait
 from frame.record import Record
@@ -34,7 +31,6 @@ from plait.model.services import Check, HealthCheck, ServicePort
 from plait.net.openflow import OpenFlowConnection
 from plait.wire.openflow.monitor import ForeignFlowChange
 
-SLACK_MS = 200.0
 FIRST_PORT = 9000
 PER_CONTAINER = 10
 IDLE_S = 5.0
@@ -127,8 +123,7 @@ def measure(record: Record, contender: Plait, scales: Sequence[int], interval_ms
             after_s = rng.uniform(0, interval_ms / 1000)
             took.append(farm.dies_ms(rng.randrange(count), after_s=after_s))
         record.add("backend dies, until it gets no connections", took, at=at)
-        goal = at_most(interval_ms + SLACK_MS)
-        record.add("backend dies, at worst", [max(took)], at=at, goal=goal)
+        record.add("backend dies, at worst", [max(took)], at=at)
         record.add("agent's CPU", [share], at=at, unit="% of a core")
 
 

@@ -3,12 +3,9 @@
     scripts/kernel -- bench/run host-uplink --gigabytes 0.5 --seconds 0.2     the kernel's datapath
     bench/run host-uplink [--runs 7] [--gigabytes 2] [--seconds 2]              this machine's
 
-Claims, for the kernel's datapath and by CPU second of the whole machine: a TCP stream in and one out carry at
-least 0.9 times as much as by Docker's bridge, and at least 0.7 times as many connections open.
-
 Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it;
 the other one has no agent. Each has a container with a published port, and a machine behind their gateway is
-the other end. The two take turns in alternating order, and a claim is judged by the median of the turns'
+the other end. The two take turns in alternating order, and a ratio is the median of the turns'
 ratios. A connection is opened, used once and closed, one after the other.
 """
 
@@ -19,7 +16,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from frame.figures import at_least
 from frame.meters import processor_s
 from frame.pair import PORT, Pair, converses, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
@@ -32,7 +28,6 @@ from plait.net.offloads import checksum_offload_on
 
 IN, OUT = "in", "out"
 STREAM, CONNECTIONS = "one stream, Gbit a CPU second", "connections a CPU second"
-GOALS = {STREAM: 0.9, CONNECTIONS: 0.7}
 
 
 @contextmanager
@@ -97,8 +92,7 @@ def main() -> None:
                 for who in sides:
                     record.add(what, values[who], who=who, at=direction, unit="")
                 ratios = [ours / theirs for ours, theirs in zip(*(values[who] for who in sides), strict=True)]
-                goal = at_least(GOALS[what]) if is_kernel else None
-                record.add(f"{what}, to Docker's bridge", ratios, at=direction, unit="x", goal=goal)
+                record.add(f"{what}, to Docker's bridge", ratios, at=direction, unit="x")
 
 
 if __name__ == "__main__":

@@ -2,8 +2,6 @@
 
     bench/run hosts [--hosts 1000] [--runs 3]
 
-Claim: an agent has one watch of hosts, reads nothing at rest, and pays for each record that changes once.
-
 One real agent with its switch and etcd. The other hosts exist in the store alone, and write what their agents
 would (`lab/probing_hosts.py`), one commit after the other. A loss ends when the lease of each unreachable
 host ends. In a partition, probes between two halves of the hosts stop while all reach the store.

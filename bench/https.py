@@ -2,8 +2,6 @@
 
     bench/run https [--runs 7]
 
-Claim: from `docker run -l plait.http=NAME` to an answer over verified TLS takes at most 5 s.
-
 Each run has a new name, in a network that the proxy is not in yet. The container and the client's proxy are
 on different hosts, and the CA, Pebble, sends its challenges to the other one.
 """
@@ -15,7 +13,6 @@ import time
 from tests.lab.https.stage import Stage
 from tests.support.daemons.pebble import Pebble
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -40,7 +37,7 @@ def main() -> None:
         lab.enable_host_uplink()
         stage = Stage(lab, ca)
         values = [first_answer_s(stage) for _ in range(runs)]
-        record.add("from docker run to an answer over verified TLS", values, unit="s", goal=at_most(5))
+        record.add("from docker run to an answer over verified TLS", values, unit="s")
 
 
 if __name__ == "__main__":

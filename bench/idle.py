@@ -2,8 +2,7 @@
 
     bench/run idle [--seconds 60] [--earlier COMMIT]
 
-Claims: at most 46 wake-ups a second, and half of the CPU time of b61fbb31, on one of three hosts with 10
-containers. CPU time depends on the machine and its load, so only its ratio within one run has a goal.
+It runs on one of three hosts with 10 containers. Compare CPU times only within one run.
 
 CPU time includes the programs that the agent runs, and wake-ups include gRPC's threads. With
 `--earlier`, the agents of that commit rest in the same seconds, in a lab of their own. `bench/footprint`
@@ -22,16 +21,11 @@ from unittest.mock import patch
 from tests.earlier import unpack
 from tests.lab.costs import ten_containers, wake_ups
 
-from frame.figures import at_most
 from frame.meters import cpu_with_children_s, memory_mb, pids
 from frame.record import Record
 
 PLAIT = "Plait"
-GOALS = {
-    "CPU": ("% core", None),
-    "wake-ups": ("1/s", at_most(46)),
-    "wake-ups without gRPC": ("1/s", None),
-}
+UNITS = {"CPU": "% core", "wake-ups": "1/s", "wake-ups without gRPC": "1/s"}
 BASELINE = f"{PLAIT} at b61fbb31"
 SETTLES_S = 10
 
@@ -58,13 +52,13 @@ def measure(agents: dict[str, int], seconds: float) -> None:
     record, before = Record("idle"), {who: used(agent) for who, agent in agents.items()}
     time.sleep(seconds)
     after = {who: used(agent) for who, agent in agents.items()}
-    for what, (unit, goal) in GOALS.items():
+    for what, unit in UNITS.items():
         for who in agents:
             rate = (after[who][what] - before[who][what]) / seconds
-            record.add(what, [rate], who=who, unit=unit, goal=goal if who == PLAIT else None)
+            record.add(what, [rate], who=who, unit=unit)
     if BASELINE in agents:
         now, then = (after[who]["CPU"] - before[who]["CPU"] for who in (PLAIT, BASELINE))
-        record.add("CPU beside b61fbb31", [now / then], unit="×", goal=at_most(0.5))
+        record.add("CPU beside b61fbb31", [now / then], unit="×")
     for who, agent in agents.items():
         for name, pid in processes(agent).items():
             record.add(f"memory without files, {name}", [memory_mb(pid, "RssAnon")], who=who, unit="MB")

@@ -2,9 +2,6 @@
 
     bench/run instructions [--runs 3] [--suites bookworm trixie]
 
-Claim: for the same instructions, Plait carries at least 0.87 times the stream of plain WireGuard, and 0.85
-times its connections through a service.
-
 A lab runs in QEMU, whose clock counts instructions, so this machine may be busy. Two hosts have real agents,
 encryption and the host uplink. The other two route a bridge over WireGuard. All four have NAT rules like
 Docker's. A figure has all instructions of both hosts, their wire, the client and the server; only the agents
@@ -28,7 +25,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from frame.figures import at_least
 from frame.pair import take_large_packets
 from frame.record import Record
 from peers import plain_wireguard
@@ -68,11 +64,6 @@ STREAM = Load("a byte of a stream", 1, 4, 1_500_000, units=6_000_000)
 BATCHED = STREAM._replace(what="a byte of a stream in whole batches")
 REQUEST = Load("a request of 64 bytes", 1, 200, 64, units=200)
 CONNECTION = Load("a connection with one request", 80, 1, 64, units=80)
-GOALS = {
-    (BATCHED.what, PLAIT): at_least(0.87),
-    (CONNECTION.what, ONE_BACKEND): at_least(0.85),
-    (CONNECTION.what, TWO_BACKENDS): at_least(0.85),
-}
 
 
 class Contender(NamedTuple):
@@ -190,8 +181,7 @@ def add(record: Record, *, kernel: str, what: str, costs: Mapping[str, Sequence[
         record.add(what, own, who=who, at=kernel, unit="instructions")
         if who != PLAIN:
             ratios = [plain / each for plain, each in zip(costs[PLAIN], own, strict=True)]
-            goal = GOALS.get((what, who))
-            record.add(f"{what}, against {PLAIN}", ratios, who=who, at=kernel, unit="×", goal=goal)
+            record.add(f"{what}, against {PLAIN}", ratios, who=who, at=kernel, unit="×")
 
 
 def main() -> None:

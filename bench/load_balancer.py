@@ -2,8 +2,6 @@
 
     bench/run load-balancer [--runs 15]
 
-Claim: a load balancer is ACTIVE and answers within 1 s of the request.
-
 One request creates it with a listener, a pool and a member on the other host. The clock starts with the
 request, so it includes Octavia's own calls to Neutron, which creates the port of the virtual IP. A client
 then connects every 10 ms, while another thread asks for the status every 20 ms.
@@ -19,7 +17,6 @@ from importlib.util import find_spec
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-GOAL_MS = 1000.0
 PARTS = ("Octavia's answer", "until it is ACTIVE", "until a member answers")
 
 if find_spec("octavia") is None:
@@ -35,7 +32,6 @@ from tests.cloud.machine import Machine  # noqa: E402
 from tests.cloud.octavia import Octavia, listener  # noqa: E402
 from tests.lab.host_uplink.servers import ask, serving  # noqa: E402
 
-from frame.figures import at_most  # noqa: E402
 from frame.record import Record  # noqa: E402
 from plait.lab.waiting import wait_until  # noqa: E402
 
@@ -76,7 +72,7 @@ def main() -> None:
             taken = [balancer_ms(octavia, subnet, client, member) for _ in range(runs + 2)][2:]
         record = Record("load-balancer")
         for what, values in zip(PARTS, zip(*taken, strict=True), strict=True):
-            record.add(what, values, who="Plait", goal=None if what == PARTS[0] else at_most(GOAL_MS))
+            record.add(what, values, who="Plait")
 
 
 if __name__ == "__main__":

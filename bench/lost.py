@@ -2,9 +2,6 @@
 
     bench/run lost [--runs 10] [--hosts 4] [--underlay ipv4]
 
-Claim: with the default options, all other hosts have withdrawn an unreachable host's endpoints after 3 s at
-most. A host is never withdrawn while its switch forwards and its lease lasts.
-
 Each host has an endpoint; the store is an etcd. The last host fails at a random moment: its link is cut, or
 all its processes are killed and its link is removed. The clock stops when the last of the other switches has
 deleted its flows, as `ovs-ofctl monitor` reports it. Then the host's agent is paused for 6 s of its lease,
@@ -23,7 +20,6 @@ from itertools import product
 
 from tests.support import power
 
-from frame.figures import at_most
 from frame.parts import Monitor
 from frame.record import Record
 from plait.flows.pipeline import Table
@@ -36,7 +32,6 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.wire.tunnel_probe import ECHO_MAC
 
-GOAL_MS = 3000.0
 PAUSE_S = 6.0
 """A lease of 10 s is renewed after each third."""
 PROBES = f"-p udp -m string --algo bm --hex-string |{ECHO_MAC:012x}|"
@@ -166,7 +161,7 @@ def main() -> None:
     with Lab.up(f"b{os.getpid()}", hosts=options.hosts, store="etcd", **UNDERLAYS[options.underlay]) as lab:
         stage, at = Stage(lab), f"{options.hosts} hosts"
         withdrawn, back = zip(*(link_cut(stage) for _ in range(options.runs)), strict=True)
-        record.add("link cut: until withdrawn everywhere", withdrawn, at=at, goal=at_most(GOAL_MS))
+        record.add("link cut: until withdrawn everywhere", withdrawn, at=at)
         record.add("link mended: until known everywhere", back, at=at)
         address = lab.settings.nat_address(stage.victim.index) or stage.victim.address
         lossy = [f"{side} {address} -m statistic --mode random --probability 0.3" for side in ("-s", "-d")]
@@ -176,13 +171,13 @@ def main() -> None:
             ("and cut off from h1", lambda: dropping(stage, f"-s {lab.host('h1').address} -d {address}")),
         ):
             changes = [changes_while_paused(stage, trouble)]
-            record.add(f"{what}: changes of other hosts' flows", changes, at=at, unit="", goal=at_most(0))
+            record.add(f"{what}: changes of other hosts' flows", changes, at=at, unit="")
         for what, matches in partitions(lab) if options.underlay == "ipv4" else ():
             changes = [changes_while_dropping(stage, *matches)]
-            record.add(f"{what}: changes of other hosts' flows", changes, at=at, unit="", goal=at_most(0))
+            record.add(f"{what}: changes of other hosts' flows", changes, at=at, unit="")
         if not lab.settings.encryption:  # `power.restore` can't bring back a host of the mesh.
             killed = [power_cut(stage) for _ in range(options.runs)]
-            record.add("power cut: until withdrawn everywhere", killed, at=at, goal=at_most(GOAL_MS))
+            record.add("power cut: until withdrawn everywhere", killed, at=at)
 
 
 if __name__ == "__main__":

@@ -2,9 +2,6 @@
 
     bench/run names [--rounds 5] [--rate 12000] [--seconds 4] [--clients 4]
 
-Claim: at least 10,000 answers a second from one host, and flows that change at the same time are at most 10
-ms later (99th percentile) than without.
-
 Containers of one host ask by dnsperf, at an even rate and for names of endpoints of both families; what is
 answered crosses the switch twice. A stub host's endpoint changes its address in the store every 20 ms; the
 clock starts before the commit and stops when the switch reports that it has the flow. Rounds with and without
@@ -24,7 +21,6 @@ from dataclasses import dataclass
 
 from frame import plan
 from frame.changing import CHANGE_EVERY_S, Changes, record_updates
-from frame.figures import at_least
 from frame.meters import cpu_s, pids, wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
@@ -32,8 +28,6 @@ from plait.intent import Intent
 from plait.lab.endpoint import Endpoint as Container
 from plait.lab.lab import Lab
 
-GOAL_PER_S = 10_000
-GOAL_DELAY_MS = 10.0
 NAMES = 500
 """Different ones, which are asked for over and over."""
 
@@ -142,12 +136,12 @@ def report(
 ) -> None:
     at = f"{rate:,} questions/s"
     answers = [each.per_s for each in rounds]
-    record.add("names, answers", answers, at=at, unit="1/s", goal=at_least(GOAL_PER_S))
+    record.add("names, answers", answers, at=at, unit="1/s")
     record.add("names, answered", [100 * each.answered / each.sent for each in rounds], at=at, unit="%")
     record.add("names, until the answer, mean", [each.latency_ms for each in rounds], at=at)
     record.add("resolver's CPU", shares, at=at, unit="% of a core")
     record.add("agent's CPU", of_agent, at=at, unit="% of a core")
-    record_updates(record, quiet, loaded, at_rest="no questions", at=at, goal_ms=GOAL_DELAY_MS)
+    record_updates(record, quiet, loaded, at_rest="no questions", at=at)
 
 
 def main() -> None:

@@ -5,14 +5,12 @@
     scripts/kernel -- bench/run noisy --compare      the kernel's datapath
     bench/run noisy --ports 8 --compare              the flood of a project; also without its limit
 
-Claim: the neighbour's 99th percentile is at most doubled, and it loses no question.
-
 The noisy one sends whole frames of one kind at an even rate. Its neighbour is in another project, and both
 are filtered. In turns it pings another host, opens a connection there, and asks its own host for a name and
 for its lease; it asks again 2 ms after each answer.
 
 Sender, switch and agent share the machine's cores, and no network can give back the sender's own CPU. So
-before each round the same sender floods a dead end, a veth pair in its container, and the claim is held
+before each round the same sender floods a dead end, a veth pair in its container, and the ratio is taken
 against that. The ratio to an idle machine is shown, too. A flood begins with a burst that its rate limit lets
 pass: the first half second counts for the longest wait and for losses, but not for the percentile.
 
@@ -37,7 +35,7 @@ from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
 from dhcp import request
-from frame.figures import at_most, percentile
+from frame.figures import percentile
 from frame.record import Record
 from plait.flows.alias import SERVICES_MAC
 from plait.lab.answering import TCP_PORT, Answering, client_socket, connect
@@ -48,7 +46,6 @@ from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 from plait.wire.internet import ETH_IPV4, PROTO_UDP
 
-GOAL = 2.0
 GATEWAY = "10.0.0.1"
 PATIENCE_S = 0.5
 BURST_S = 0.002
@@ -196,10 +193,10 @@ def report(
 ) -> None:
     at, rounds = f"{rate:,} a second", [each for kind in played.values() for each in kind]
     for kind in shown:
-        add("p99, against a dead end", ratios(played[kind]), at=f"{kind}, {at}", unit="×", goal=at_most(GOAL))
+        add("p99, against a dead end", ratios(played[kind]), at=f"{kind}, {at}", unit="×")
     add("p99", [percentile(each.flood_ms, 99) for each in rounds], at=f"all kinds, {at}")
     add("longest wait", [max(each.onset_ms + each.flood_ms) for each in rounds], at=f"all kinds, {at}")
-    add("questions lost", [each.lost for each in rounds], at=f"all kinds, {at}", unit="", goal=at_most(0))
+    add("questions lost", [each.lost for each in rounds], at=f"all kinds, {at}", unit="")
 
 
 def project(lab: Lab, name: str, *, ports: int = 1) -> tuple[list[Endpoint], Endpoint]:

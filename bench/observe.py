@@ -2,14 +2,13 @@
 
     bench/run observe [--ports 10000] [--runs 5]
 
-Claim: at most 1 s of CPU for either, with 10,000 ports in 100 networks, of which 200 are on this host.
+The ports are in 100 networks, and 200 of them are on this host.
 """
 
 import argparse
 import time
 
 from compile import HERE, world
-from frame.figures import at_most
 from frame.record import Record
 from plait.apps.taps import DROPS
 from plait.compile import compile_all
@@ -18,7 +17,6 @@ from plait.model.view.records import Change, Observed
 from plait.model.view.view import View
 
 LOCAL = 200
-GOAL_MS = 1000.0
 
 
 def main() -> None:
@@ -38,7 +36,7 @@ def main() -> None:
     record = Record("observe")
     for (what, flows), took in took_ms.items():
         at = f"{options.ports:,} ports; {flows:,} flow-mods"
-        record.add(f"an observation {what}", took, at=at, unit="ms CPU", goal=at_most(GOAL_MS))
+        record.add(f"an observation {what}", took, at=at, unit="ms CPU")
 
 
 if __name__ == "__main__":

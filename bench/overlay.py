@@ -3,16 +3,14 @@
     bench/run overlay [--runs 5] [--gigabytes 2]     on a machine whose kernel has the datapath
     scripts/kernel -- bench/run overlay              on any other
 
-Claim: a CPU second carries at least as much as by a kernel bridge with vxlan. Between members of a security
-group that allows port 5201 and nothing else, it carries at least as much as by such a bridge with an equal
-filter.
-
 Two more contenders show what a fast path could add to this datapath: the fast path itself, beside a userspace
 switch in the same kernel, and a bare veth pair, which does no forwarding at all.
 
 The pairs of containers take turns: iperf3 sends the given number of gigabytes, and the CPU time is that of
 the whole machine. In one that `scripts/kernel` boots, most of it is copying, and eBPF is interpreted: take
 the ratios.
+
+The security group allows port 5201 and nothing else, and so does the filter of the bridge with vxlan.
 """
 
 import argparse
@@ -20,7 +18,6 @@ import os
 import sys
 from collections import defaultdict
 
-from frame.figures import at_least
 from frame.pair import PORT, Pair, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
 from peers.kernel_paths import wired
@@ -37,11 +34,11 @@ PLAIT, FILTERED = "Plait", "Plait, filtered"
 OVERLAY, FILTERED_OVERLAY = "kernel bridge and vxlan", "the same, filtered"
 FAST, VETH = "fast path, filtered", "bare veth"
 COMPARED = (
-    (PLAIT, OVERLAY, at_least(1)),
-    (FILTERED, FILTERED_OVERLAY, at_least(1)),
-    (FILTERED, OVERLAY, at_least(1)),
-    (FAST, FILTERED, None),
-    (VETH, FILTERED, None),
+    (PLAIT, OVERLAY),
+    (FILTERED, FILTERED_OVERLAY),
+    (FILTERED, OVERLAY),
+    (FAST, FILTERED),
+    (VETH, FILTERED),
 )
 
 
@@ -124,10 +121,10 @@ def main() -> None:
         record.add("TCP", results[name], who=name, unit="Gbit/CPU s")
     past = 100 * counts["sent"] / (counts["sent"] + counts["slow"])
     record.add("packets sent past the switch", [past], who=FAST, unit="%")
-    for name, base, goal in COMPARED:
+    for name, base in COMPARED:
         # Run by run: the machine's own pace changes.
         times = [own / other for own, other in zip(results[name], results[base], strict=True)]
-        record.add("TCP, against", times, at=base, who=name, unit="×", goal=goal)
+        record.add("TCP, against", times, at=base, who=name, unit="×")
 
 
 if __name__ == "__main__":

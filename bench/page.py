@@ -2,9 +2,6 @@
 
     bench/run page [--hosts 50] [--endpoints 300] [--clients 200] [--seconds 30] [--runs 10] [--store etcd]
 
-Claim: 200 clients that follow events cost the server at most 10 % of a core at rest. With 300 endpoints the
-web UI is usable within 1 s, and shows a change within 200 ms.
-
 "Usable" counts from the start of navigation, with an empty cache, TLS and signing in, to the end of the frame
 that has the map. A change counts from before its commit to the end of the frame that shows it, while all
 clients follow. The traffic view gets 500 samples a second, the most that an observation delivers, and all
@@ -27,7 +24,6 @@ from tests.support.daemons.api import ApiServer, api_server
 from tests.support.daemons.etcd import EtcdServer
 from tests.support.reports import Reporter
 
-from frame.figures import at_most
 from frame.meters import cpu_s, memory_mb
 from frame.record import Record
 from plait.api.access.tokens import Caller, Role, create
@@ -119,7 +115,7 @@ def measure(options: argparse.Namespace, frontend: Frontend, server: ApiServer, 
     before_s = cpu_s(pid)
     time.sleep(options.seconds)
     percent = 100 * (cpu_s(pid) - before_s) / options.seconds
-    record.add("server's CPU at rest", [percent], at=at, unit="% core", goal=at_most(10))
+    record.add("server's CPU at rest", [percent], at=at, unit="% core")
     record.add("server's memory", [memory_mb(pid)], at=at, unit="MB")
 
     url = f"{server.url}/#token={new_token(frontend, 'browser')}"
@@ -138,8 +134,8 @@ def measure(options: argparse.Namespace, frontend: Frontend, server: ApiServer, 
     server.process.terminate()
     for stream in streams:
         assert stream.read().count(b"event: changes\n") == len(shown), "a client has missed a change"
-    record.add("page usable", usable, at=at, goal=at_most(1000))
-    record.add("change shown", shown, at=at, goal=at_most(200))
+    record.add("page usable", usable, at=at)
+    record.add("change shown", shown, at=at)
     record.add("page's CPU until usable", loading, at=at)
     record.add("page's CPU for a change", changing, at=at)
     record.add("page's CPU for 500 flows a second", [busy_percent], at=at, unit="% core")

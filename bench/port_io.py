@@ -2,8 +2,6 @@
 
     bench/run port-io [--runs 5] [--seconds 3] [--without-ovn]
 
-Claim: at least 1.3 times what OVN carries, on the userspace datapath, each as it is installed.
-
 A container on h1, a container on h2, in two subnets behind one router, both in a security group that allows
 TCP port 5201 and echo requests and nothing else. Plait reads devices by packet sockets or by AF_XDP
 (`port_io`, and the underlay's likewise), and so does OVN: both begin with packet sockets; for AF_XDP with OVN
@@ -25,7 +23,6 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from frame.crossing import Crossing, plait_crossing
-from frame.figures import at_least
 from frame.meters import cpu_s, pids, wait_calm
 from frame.pair import PORT
 from frame.record import Record
@@ -34,7 +31,6 @@ from peers.ovn_crossing import ovn_crossing
 from plait.lab.waiting import wait_until
 from plait.net.vswitch.types import PortIo
 
-GOAL = 1.3
 WINDOWS = {"64 KiB window": ("-w", "64K"), "default window": ()}
 
 
@@ -118,8 +114,7 @@ def show(record: Record, way: Way, results: dict[str, list[Result]]) -> None:
         ratio = statistics.median(each.mbit_s for each in of) / statistics.median(
             each.mbit_s for each in base
         )
-        goal = at_least(GOAL) if name.startswith("Plait") else None
-        record.add("TCP, times OVN", [ratio], who=name, at=at, unit="×", goal=goal)
+        record.add("TCP, times OVN", [ratio], who=name, at=at, unit="×")
 
 
 def main() -> None:

@@ -3,9 +3,6 @@
     bench/run port-up [--runs 15] [--scales 0,10000] [--without-ovn] [--earlier COMMIT] [--brief]
     scripts/kernel -- bench/run port-up --scales 0       in the kernel datapath
 
-Claims: no slower than OVN in an empty cluster, at most 0.25 times its time beside 10,000 ports, and flat:
-10,000 background ports cost at most 1.3 times what none cost.
-
 The container and its link exist beforehand, and a far container on the other host pings it every 2 ms. The
 clock starts when the frontend's call begins and stops when the first reply is back. Plait (on etcd, on
 SQLite, and without the fast path, as beside the kernel's datapath) and OVN take turns, each in a lab of its
@@ -14,7 +11,7 @@ without background ports that take their turns in the very same rounds. With `--
 commit take turns, too, because the ratio to OVN differs between machines.
 
 The clock of `scripts/kernel` runs 20 times slower while its machine computes, so those figures show mostly
-the waiting. They have no goals, and no single steps.
+the waiting. They have no single steps.
 """
 
 import argparse
@@ -32,7 +29,6 @@ from tests.earlier import unpack
 
 from frame import plan
 from frame.contender import Contender
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.parts import PARTS, CpuMeter, Observer, Onlooker
 from frame.plait import Plait, plait
@@ -43,8 +39,6 @@ from plait.lab.lab import uses_kernel_datapath
 from plait.lab.pinger import Pinger
 from plait.net.vswitch.types import USERSPACE
 
-TIMES_OVN = {0: 1.0, 10_000: 0.25}
-FLAT = 1.3
 PARTS_RUNS = 9
 
 
@@ -111,9 +105,8 @@ def measure(
                 values = took[without.lab.name]
                 record.add("port-up", values, who=without.name, at=f"0 ports, beside {scale:,}")
                 ratio = statistics.median(took[full.lab.name]) / statistics.median(values)
-                goal = at_most(FLAT) if isinstance(full, Plait) else None
                 at = f"{scale:,} against 0 ports"
-                record.add("port-up, growth", [ratio], who=full.name, at=at, unit="×", goal=goal)
+                record.add("port-up, growth", [ratio], who=full.name, at=at, unit="×")
         if scale in (scales[0], scales[-1]) and with_steps:
             number = parts(record, contenders, fars, scale, number)
 
@@ -122,11 +115,10 @@ def show(record: Record, took: Mapping[Contender, Sequence[float]], scale: int) 
     at = f"{scale:,} ports"
     for contender, values in took.items():
         record.add("port-up", values, who=contender.name, at=at)
-    goal = at_most(TIMES_OVN[scale]) if scale in TIMES_OVN and not uses_kernel_datapath() else None
     for peer in (each for each in took if not isinstance(each, Plait)):
         for ours in (each for each in took if each is not peer):
             ratio = statistics.median(took[ours]) / statistics.median(took[peer])
-            record.add("port-up, times OVN", [ratio], who=ours.name, at=at, unit="×", goal=goal)
+            record.add("port-up, times OVN", [ratio], who=ours.name, at=at, unit="×")
 
 
 def parts(

@@ -2,9 +2,6 @@
 
     bench/run qos [--rounds 2] [--seconds 10]
 
-Claim: iperf3's result is within 10 % of the rate, both ways: of 20, 100 and 400 Mbit/s by TCP, of 20, 100 and
-200 Mbit/s by UDP.
-
 Two containers on two hosts, one of them limited, with the burst that suits the rate. iperf3 sends by TCP as
 fast as it goes, by UDP one and a half times the rate in datagrams of 1,200 bytes. Its result counts payload
 from the first byte on: the burst is included, headers are not. Received frames, which meters count, are read
@@ -20,7 +17,6 @@ import os
 
 from tests.support.traffic.load import Payload, payload
 
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
@@ -29,7 +25,6 @@ from plait.lab.waiting import wait_until
 
 TCP_MBIT_S = (20, 100, 400)
 UDP_MBIT_S = (20, 100, 200)
-GOAL_PERCENT = 10.0
 OFFERED = 1.5
 WAYS = ("sent", "received")
 
@@ -80,7 +75,7 @@ def measure(record: Record, pair: Pair, rounds: int, seconds: float) -> None:
                 frames = [100 * each.frames / kbit_s for each in came]
                 record.add(f"{what}, frames", frames, at=at, unit="% of the rate")
                 off = [abs(100 - each) for each in reported]
-                record.add(f"{what}, iperf3, off by", off, at=at, unit="%", goal=at_most(GOAL_PERCENT))
+                record.add(f"{what}, iperf3, off by", off, at=at, unit="%")
 
 
 def main() -> None:

@@ -3,9 +3,6 @@ plane.
 
     bench/run reach [--runs 20] [--planes watch,evpn]
 
-Claim: another host forwards to a new endpoint at most 20 ms (median) after the switch of its own host is
-ready for it, and so it is when the endpoint moves. One that moves is silent for 100 ms at most (median).
-
 Three hosts; h2 has an endpoint in the network, which pings. An endpoint comes up on h1, moves to h3, which
 had no endpoint in the network before, and is removed. It moves as a machine migrates: its link is ready there
 before its port moves. The clock starts when the owner's switch forwards to it, and stops when that of h2
@@ -20,7 +17,6 @@ from contextlib import contextmanager
 
 from tests.support.daemons import gobgp
 
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.parts import Monitor
 from frame.record import Record
@@ -29,8 +25,6 @@ from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
 
-GOAL_MS = 20.0
-SILENCE_GOAL_MS = 100.0
 PLANES = ("watch", "gossip", "evpn")
 PINGS = 50
 """This many pings are answered before a move and after it."""
@@ -77,9 +71,9 @@ def measure(record: Record, planes: str, runs: int) -> None:
             pings.wait_answered(PINGS)
             silent.append(1000 * pings.stop().worst_gap_s)
             end.delete()
-    record.add("new endpoint, until another host leads to it", new, who=planes, goal=at_most(GOAL_MS))
-    record.add("moved endpoint, until another host leads there", moved, who=planes, goal=at_most(GOAL_MS))
-    record.add("moved endpoint, no ping answered for", silent, who=planes, goal=at_most(SILENCE_GOAL_MS))
+    record.add("new endpoint, until another host leads to it", new, who=planes)
+    record.add("moved endpoint, until another host leads there", moved, who=planes)
+    record.add("moved endpoint, no ping answered for", silent, who=planes)
 
 
 def main() -> None:

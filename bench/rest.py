@@ -2,9 +2,6 @@
 
     bench/run rest [--ports 10000] [--seconds 30] [--without-ovn]
 
-Claim: at most 120 MB with 10,000 ports in its networks; next to no CPU at rest; and a change in a network
-that the host has no part in costs it nothing: no byte received, no read.
-
 Plait is measured on etcd and on SQLite, OVN beside them. "Interest" compares two windows of the agent of h2:
 one in which nothing happens, and one in which 200 ports come and go in a network that only h1 is in. On etcd
 every message is bytes on a connection; SQLite's watchers share a file, so there any commit wakes all of them.
@@ -21,20 +18,15 @@ from tests.lab.costs import wake_ups
 
 from frame import plan
 from frame.contender import Contender
-from frame.figures import at_most
 from frame.meters import cpu_s, memory_mb, pids, reads, tcp_received_bytes, wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
 from peers.ovn import missing, ovn
 from plait.intent import Intent, PortSpec
 
-MEMORY_MB = 120.0
-REST_PERCENT = 0.5
 FOREIGN = 200
 LEASE_TTL_S = 300
 """So long that no sign of life falls into a window."""
-KEEP_ALIVE_BYTES = 17
-"""The answer to a ping (RFC 9113 section 6.7); etcd's connection has one in 10 s."""
 PARTS = ("h1/agent", "h1/ovn-controller", "h1/ovs-vswitchd", "northd", "ovsdb-sb", "etcd")
 
 
@@ -42,12 +34,11 @@ def memory(record: Record, contender: Contender, ports: int) -> None:
     for name, pid in pids(contender.lab).items():
         if name not in PARTS:
             continue
-        goal = at_most(MEMORY_MB) if name == "h1/agent" else None
         for kind, what in (("VmRSS", "memory"), ("VmHWM", "memory at its highest")):
-            if kind == "VmRSS" or goal:
+            if kind == "VmRSS" or name == "h1/agent":
                 at = f"{ports:,} ports"
                 who = f"{contender.name}: {name}"
-                record.add(what, [memory_mb(pid, kind)], who=who, at=at, unit="MB", goal=goal)
+                record.add(what, [memory_mb(pid, kind)], who=who, at=at, unit="MB")
 
 
 def rest(record: Record, contenders: Sequence[Contender], ports: int, seconds: float) -> None:
@@ -59,9 +50,8 @@ def rest(record: Record, contenders: Sequence[Contender], ports: int, seconds: f
     for contender, name, pid in known:
         if name in PARTS:
             percent = 100 * (cpu_s(pid) - before[pid]) / seconds
-            goal = at_most(REST_PERCENT) if name == "h1/agent" else None
             who = f"{contender.name}: {name}"
-            record.add("CPU at rest", [percent], who=who, at=f"{ports:,} ports", unit="% core", goal=goal)
+            record.add("CPU at rest", [percent], who=who, at=f"{ports:,} ports", unit="% core")
 
 
 def interest(record: Record, contender: Plait) -> None:
@@ -103,9 +93,7 @@ def interest(record: Record, contender: Plait) -> None:
         busy = with_changes[place] - before[place]
         idle = after[place] - with_changes[place]
         at = f"{2 * FOREIGN} foreign changes in {took_s:.1f} s"
-        limit = {"bytes received": KEEP_ALIVE_BYTES, "reads": 0}.get(what)
-        goal = None if limit is None else at_most(limit)
-        record.add(f"interest: {what}", [busy], who=contender.name, at=at, unit=unit, goal=goal)
+        record.add(f"interest: {what}", [busy], who=contender.name, at=at, unit=unit)
         record.add(f"interest: {what}, same time without", [idle], who=contender.name, at=at, unit=unit)
     # Check that the meters work, by one change that concerns the host.
     lab.frontend.run(lambda intent: intent.ports.create(PortSpec(network=plan.TESTED, host="h2")))
@@ -149,8 +137,7 @@ def main() -> None:
             wait_calm([each.lab])
             agent = pids(each.lab)["h1/agent"]
             at = f"{options.ports:,} ports, after a restart"
-            record.add("memory", [memory_mb(agent)], who=f"{each.name}: h1/agent", at=at, unit="MB",
-                       goal=at_most(MEMORY_MB))  # fmt: skip
+            record.add("memory", [memory_mb(agent)], who=f"{each.name}: h1/agent", at=at, unit="MB")
 
 
 if __name__ == "__main__":

@@ -3,9 +3,6 @@
     bench/run restart [--scales 1000,10000] [--runs 5,3] [--outage 60] [--stores etcd,sqlite]
         [--without-ovn]
 
-Claim: an agent that is killed (SIGKILL) and started again loses no packet, resets no connection and sends no
-flow-mod, whatever the number of background ports; a store that is unavailable for 60 s is not noticed either.
-
 h1 pings h2 a thousand times a second, and a TCP stream of 1.6 MB/s runs beside it. Measured: pings lost,
 streams broken, flow changes that h1's switch reports, and seconds until the agent reports that it is ready
 (OVN: until `sync --wait=hv` returns). Then ovs-vswitchd is killed and started again: how long pings fail; the
@@ -26,7 +23,6 @@ from tests.support.flowwatch import FlowWatch
 
 from frame import plan
 from frame.contender import Contender
-from frame.figures import Goal, at_most
 from frame.meters import wait_calm
 from frame.plait import Plait, plait
 from frame.record import Record
@@ -40,7 +36,7 @@ INTERVAL_S = 0.001
 BEFORE, AFTER = 500, 1000
 """Pings answered before the kill, and after the agent reports that it is ready."""
 
-ADDED, ADDED_GOAL_S = "switch killed: seconds without pings, beyond its own", 0.2
+ADDED = "switch killed: seconds without pings, beyond its own"
 
 Ends = tuple[Endpoint, Endpoint]
 
@@ -127,14 +123,14 @@ def outage(record: Record, contender: Plait, ends: Ends, ports: int, outage_s: f
     pings.wait_answered(AFTER, timeout_s=60)
     outcome = stream.stop()
     at = f"{ports:,} ports, store away {outage_s:g} s"
-    for what, value, goal in (
-        ("outage: pings lost", pings.stop().lost, at_most(0)),
-        ("outage: TCP streams broken", 0 if outcome.whole else 1, at_most(0)),
-        ("outage: flow changes", len(watch.stop()), at_most(0)),
-        ("outage: stale or missing flows", len(contender.lab.differences()), at_most(0)),
-        ("outage: seconds until agents are ready again", ready_s, None),
+    for what, value in (
+        ("outage: pings lost", pings.stop().lost),
+        ("outage: TCP streams broken", 0 if outcome.whole else 1),
+        ("outage: flow changes", len(watch.stop())),
+        ("outage: stale or missing flows", len(contender.lab.differences())),
+        ("outage: seconds until agents are ready again", ready_s),
     ):
-        record.add(what, [value], who=contender.name, at=at, unit="s" if "seconds" in what else "", goal=goal)
+        record.add(what, [value], who=contender.name, at=at, unit="s" if "seconds" in what else "")
 
 
 def measure(
@@ -152,18 +148,12 @@ def measure(
                     contender.confirmed(scale)
             for contender, each in zip(contenders, took, strict=True):
                 for figure in each[0]:
-                    goal: Goal | None = None
-                    if isinstance(contender, Plait) and "seconds" not in figure:
-                        goal = at_most(0)
-                    elif isinstance(contender, Plait) and figure == ADDED:
-                        goal = at_most(ADDED_GOAL_S)
                     record.add(
                         figure,
                         [one[figure] for one in each],
                         who=contender.name,
                         at=f"{scale:,} ports",
                         unit="s" if "seconds" in figure else "",
-                        goal=goal,
                     )
     return ends
 

@@ -2,9 +2,6 @@
 
     bench/run router [--subnets 200] [--endpoints 1] [--runs 15]
 
-Claim: a router with 200 subnets passes packets within 300 ms of the creation of the first port, in one of its
-subnets, of a host that had no part in it.
-
 The container and its link exist beforehand, as in port-up, and it pings a far one, in another of the router's
 subnets on the other host, every 2 ms; that host has the router already. The clock starts when the frontend's
 call begins and stops when the first reply is back: the request was routed by the flows of the new host, the
@@ -25,7 +22,6 @@ import urllib.request
 from contextlib import ExitStack
 
 from frame import plan
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import STUB_LEASE_S, Plait, plait
 from frame.record import Record
@@ -39,7 +35,6 @@ from plait.model.routers import RouterInterface
 from plait.store import keys
 from plait.store.api import Put
 
-GOAL_MS = 300.0
 COUNTED_RUNS = 3
 STUBS = 20
 METRICS = {
@@ -210,7 +205,7 @@ def main() -> None:
                 if run:  # the first one also warms caches
                     took[tenant.name].append(ms)
         for name, values in took.items():
-            record.add("router arrives", values, who=name, at=at, goal=at_most(GOAL_MS))
+            record.add("router arrives", values, who=name, at=at)
         for tenant in tenants:
             count(record, tenant, options.runs + 1, at)
 

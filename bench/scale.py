@@ -2,8 +2,6 @@
 
     bench/run scale [--hosts 1000] [--samples 300]
 
-Claim: a change costs the same in a cluster of any size, and a host reads no more often in a larger one.
-
 The agents are simulated (`frame/simulated_agents.py`). Each network has 5 ports on each of 10 hosts, and each
 host is in 10 networks. etcd is one server. All of them share this machine, so durations of the start and of
 the loss show mostly the agents' lack of CPU; counts, bytes and CPU times carry over to real hosts.

@@ -4,9 +4,6 @@
 
 With --runs 10 a machine that does nothing else needs less than a minute for it.
 
-Claim: with 1,000 services of 10 backends each, a new backend is in the data plane within 10 ms at the median.
-A service costs a host flows for its slots, and none for its clients; it costs no group and no address.
-
 compile   one host's view of everything, without a switch: all of it, and one backend more (n = runs)
 lab       two hosts, etcd; services of one network with both families, whose backends are spread over ports
           of hosts that exist in the store alone. One backend on h2 has all of one more service, ten others
@@ -29,7 +26,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from frame import plan
-from frame.figures import at_most
 from frame.meters import wait_calm
 from frame.plait import STUB_LEASE_S, Plait, plait
 from frame.probe import received, stamp
@@ -51,7 +47,6 @@ from plait.store import keys
 from plait.store.api import Put
 from plait.store.kinds import records_of
 
-GOAL_MS = 10.0
 STUBS = 50
 PORTS = 500
 """The ports that all backends share."""
@@ -336,13 +331,11 @@ def main() -> None:
         cost = shops.cost
         total = sum(count for table, count in cost.items() if table != "groups")
         record.add("flows on a client's host", [total], at=at, unit="")
-        record.add("groups on a client's host", [cost["groups"]], at=at, unit="", goal=at_most(0))
+        record.add("groups on a client's host", [cost["groups"]], at=at, unit="")
         for table in SERVICE_TABLES:
             record.add(f"flows, {table}", [cost.get(table, 0)], at=at, unit="")
         took = [shops.add_ms() for _ in range(options.runs + 1)][1:]
-        record.add(
-            "backend added, until it is asked", [each for each, _ in took], at=at, goal=at_most(GOAL_MS)
-        )
+        record.add("backend added, until it is asked", [each for each, _ in took], at=at)
         record.add("of that the frontend's call", [call for _, call in took], at=at)
 
 

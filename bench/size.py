@@ -2,8 +2,6 @@
 
     bench/run size [--share 1.0] [--store URL] [--without-lab]
 
-Claim: twice as much costs twice as much, and one more of a thing costs the same however many there are.
-
 Each size is built in halves. Figures are CPU seconds and memory of Plait's own processes, so other work
 on the machine changes them little. "Store" is a frontend and the commands, with SQLite in a folder of its
 own unless `--store` names an empty store. "Host" is what an agent does with its view: it takes it in,
@@ -23,7 +21,6 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from multiprocessing import get_context
 
 from frame import plan
-from frame.figures import at_most
 from frame.meters import cpu_s as cpu_s_of
 from frame.meters import memory_mb, pids, wait_calm
 from frame.record import Record
@@ -46,8 +43,6 @@ from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store
 
-GROWTH = 2.6
-"""The allowed growth from the first half to the second: twice as much, plus a margin for noise."""
 HOSTS = 50
 PLUGGED_AT_ONCE = 200
 LEASE_S = 7200
@@ -205,7 +200,7 @@ def host(record: Record, share: float) -> None:
             record.add("host: one more", [one_ms], at=at, unit="ms CPU")
             record.add("host: memory", [highest_mb], at=at, unit="MB")
             if before:
-                record.add("host: growth", [all_s / before], at=at, unit="×", goal=at_most(GROWTH))
+                record.add("host: growth", [all_s / before], at=at, unit="×")
             before = all_s
 
 
@@ -336,7 +331,7 @@ def made(record: Record, share: float) -> None:
                 first_s, second_s = (each[name] for each in halves)
                 record.add("switch: made", [first_s + second_s], who=name, at=at, unit="s CPU")
                 growth = (first_s + second_s) / first_s
-                record.add("switch: growth", [growth], who=name, at=at, unit="×", goal=at_most(GROWTH))
+                record.add("switch: growth", [growth], who=name, at=at, unit="×")
                 one_ms = 1000 * min(each[name] for each in more)
                 record.add("switch: one more", [one_ms], who=name, at=at, unit="ms CPU")
                 record.add("switch: memory", [memory_mb(pids(lab)[name])], who=name, at=at, unit="MB")

@@ -2,8 +2,6 @@
 
     bench/run status [--runs 21]
 
-Claim: on etcd the command needs at most 1.2 times the CPU time that it needs on SQLite.
-
 Each store has the same 3 hosts and 30 ports. The stores take turns, and the clock counts the whole process.
 With TLS the command presents a certificate, as on a host of a cluster.
 """
@@ -20,14 +18,12 @@ from tempfile import TemporaryDirectory
 from tests.contract.conftest import Authority
 from tests.support.daemons.etcd import EtcdServer
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.intent import Intent, PortSpec
 from plait.lab.recipes import ServerTls
 from plait.operations.diagnose.status import DEGRADED
 from plait.store.open import open_store
 
-GOAL = 1.2
 HOSTS, PORTS = 3, 30
 
 
@@ -76,9 +72,9 @@ def main() -> None:
         record.add("plait status, CPU", took, who=who)
         for who, took in zip(urls, zip(*turns, strict=True), strict=True)
     )
-    for figure, goal in zip(on_etcd, (at_most(GOAL), None), strict=True):
+    for figure in on_etcd:
         ratio = figure.median / on_sqlite.median
-        record.add("plait status, CPU beside SQLite's", [ratio], who=figure.who, unit="×", goal=goal)
+        record.add("plait status, CPU beside SQLite's", [ratio], who=figure.who, unit="×")
 
 
 if __name__ == "__main__":

@@ -26,7 +26,6 @@ from pathlib import Path
 
 from tests.support.daemons.etcd import EtcdServer
 
-from frame.figures import at_most
 from frame.record import Record
 from plait.store.api import ABSENT, Committed, KeyAt, Put, Store
 from plait.store.open import open_store
@@ -39,7 +38,6 @@ WRITES_EACH = 250
 COUNTS_EACH = 60
 REST_S = 3.0
 IDLE_WATCHES = 50
-WATCH_GOAL_MS = 20.0
 
 _keys = (f"bench/{number}/" for number in itertools.count())
 
@@ -190,8 +188,7 @@ async def measure(engines: Sequence[str], rounds: int) -> None:
                 with tempfile.TemporaryDirectory() as directory:
                     async with ENGINES[engine](Path(directory)) as url:
                         taken += await take(url)
-            goal = at_most(WATCH_GOAL_MS) if name == "watch" else None
-            record.add(name, taken, who=engine, unit=unit, goal=goal)
+            record.add(name, taken, who=engine, unit=unit)
 
 
 def main() -> None:

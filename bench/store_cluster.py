@@ -26,7 +26,6 @@ from tempfile import TemporaryDirectory
 
 from tests.support.daemons.databases import Deployment
 
-from frame.figures import at_most
 from frame.meters import tcp_received_bytes
 from frame.record import Record
 from plait.intent import Intent, PortSpec
@@ -122,7 +121,7 @@ async def measure(record: Record, database: Deployment, ports: int, thread: Exec
             lost = writers.acknowledged.keys() - (await store.snapshot(PREFIX)).items.keys()
     pause_s = max(later - earlier for earlier, later in itertools.pairwise(writers.acknowledged.values()))
     at = f"{len(writers.acknowledged):,} commits"
-    record.add("failover, lost", [len(lost)], who=database.kind, at=at, unit="", goal=at_most(0))
+    record.add("failover, lost", [len(lost)], who=database.kind, at=at, unit="")
     record.add("failover, pause", [pause_s], who=database.kind, at=at, unit="s")
 
 

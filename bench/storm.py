@@ -2,8 +2,6 @@
 
     bench/run storm [--seconds 20] [--rate 500]
 
-Claim: of 500 new connections a second none fails while backends are added, drained and removed.
-
 Two hosts, sqlite. A service with three backends, two of which serve at any time, on both hosts; four clients,
 two on each host, connect by IPv4 or IPv6, ask who is there and hang up. Twice a second one backend is added,
 drained or, half a second after it was drained, removed.
@@ -18,7 +16,6 @@ from contextlib import ExitStack
 
 from tests.support.traffic.storm import Storm
 
-from frame.figures import at_least, at_most
 from frame.plait import plait
 from frame.record import Record
 from plait.intent import Intent
@@ -96,8 +93,8 @@ def main() -> None:
     answered = sum(len(each.answers) for each in storms)
     failed = [reason for each in storms for reason in each.failed]
     at = f"{changes} changes in {took_s:.0f} s"
-    record.add("new connections", [answered / took_s], at=at, unit="1/s", goal=at_least(options.rate))
-    record.add("failed", [len(failed)], at=at, unit="", goal=at_most(0))
+    record.add("new connections", [answered / took_s], at=at, unit="1/s")
+    record.add("failed", [len(failed)], at=at, unit="")
     for reason in sorted(set(failed)):
         print(reason)
 

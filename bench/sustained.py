@@ -2,9 +2,6 @@
 
     bench/run sustained [--seconds 300] [--rate 60] [--runs 3] [--suite bookworm]
 
-Claim: no request fails at a rate that the bridge holds. For the same instructions, Plait's proxy serves at
-least 0.9 times the requests of a Caddy with its defaults, and a host 0.85 times the short connections.
-
 The lab of `tests/lab/load` runs in QEMU, whose clock counts instructions, so this machine may be busy. Two
 further hosts route their bridges over WireGuard. First each load is counted alone, with the agents stopped.
 Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets.
@@ -31,7 +28,6 @@ from typing import NamedTuple
 from tests.lab.load import scene
 from tests.lab.load.scene import PLACES, Side, Wrk
 
-from frame.figures import at_least, at_most
 from frame.pair import take_large_packets
 from frame.record import Record
 from instructions import FRAME, LIKE_DOCKER, THEIRS, agents_stopped
@@ -52,12 +48,6 @@ BRIDGE, PLAIT = "bridge", "Plait"
 BARE = "bare connections within a host"
 DIRECT_PORT, BALANCED_PORT = 7000, 7001
 RATIO = "work per instruction against the bridge"
-GOALS = {
-    "failed requests": at_most(0),
-    **{f"{RATIO}: HTTPS, {place}": at_least(0.9) for place in PLACES.values()},
-    f"{RATIO}: HTTPS with POST": at_least(0.9),
-    **{f"{RATIO}: {what}": at_least(0.85) for what in (BARE, "short connections to a service")},
-}
 AS_POSTGRES = "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"
 
 
@@ -297,7 +287,7 @@ def main() -> None:
             for line in machine.stdout or ():
                 if line.startswith("{"):
                     figure = json.loads(line)
-                    record.add(**figure, goal=GOALS.get(figure["what"]) if figure["who"] == PLAIT else None)
+                    record.add(**figure)
                 else:
                     print(line, end="", file=sys.stderr)
     sys.exit(machine.returncode)

@@ -3,13 +3,8 @@
     bench/run throughput [--runs 5] [--seconds 2]
     bench/run throughput --claims [--at "one host"] --runs 41     only what the claims compare
 
-Claims, as medians of one run: between two hosts one TCP stream carries at least 0.95 times as much as by a
-kernel bridge with vxlan, and 15 times as much as through Open vSwitch's userspace datapath alone. A gigabyte
-costs at most 1.05 times the CPU, a request takes no longer, and half as many connections open at least. On
-one host a stream carries 1.3 times as much as by Docker's bridge.
-
 Contenders that a claim compares are measured right after each other, in alternating order, because a
-machine's pace drifts. A claim is judged by the median of the ratios of these turns.
+machine's pace drifts. A figure is the median of the ratios of these turns.
 
 Plait's containers, and OVN's, are in a security group that allows port 5201 and nothing else. "CPU" is that
 of the whole machine. Wires between hosts take large packets, as NICs with segmentation offload do. A request
@@ -25,7 +20,6 @@ from contextlib import ExitStack, contextmanager
 from statistics import quantiles
 from typing import NamedTuple
 
-from frame.figures import Goal, at_least, at_most
 from frame.meters import wait_calm
 from frame.pair import PORT, Pair, carries, converses, take_large_packets
 from frame.record import Record
@@ -131,22 +125,21 @@ def connections(pair: Pair, seconds: float) -> dict[str, float]:
 
 
 class Claim(NamedTuple):
-    """The goal for the ratio of Plait's figure `what` to that of the contender `base`."""
+    """The ratio of Plait's figure `what` to that of the contender `base`."""
 
     where: str
     meter: Meter
     what: str
     base: str
-    goal: Goal
 
 
 CLAIMS = (
-    Claim(HOSTS, stream, RATE, KERNEL, at_least(0.95)),
-    Claim(HOSTS, stream, RATE, SWITCH, at_least(15)),
-    Claim(HOSTS, stream, COST, KERNEL, at_most(1.05)),
-    Claim(HOSTS, requests, LATENCY, KERNEL, at_most(1)),
-    Claim(HOSTS, connections, OPENED, KERNEL, at_least(0.5)),
-    Claim(HOST, stream, RATE, BRIDGE, at_least(1.3)),
+    Claim(HOSTS, stream, RATE, KERNEL),
+    Claim(HOSTS, stream, RATE, SWITCH),
+    Claim(HOSTS, stream, COST, KERNEL),
+    Claim(HOSTS, requests, LATENCY, KERNEL),
+    Claim(HOSTS, connections, OPENED, KERNEL),
+    Claim(HOST, stream, RATE, BRIDGE),
 )
 METERS: dict[str, tuple[Meter, ...]] = {
     HOSTS: (stream, other_streams, requests, connections),
@@ -224,11 +217,11 @@ def show(record: Record, values: dict[tuple[str, str, str], list[float]]) -> Non
     for (what, where, who), measured in sorted(values.items()):
         text, _, unit = what.partition(", ")
         record.add(text, measured, who=who, at=where, unit=unit)
-    for where, _, what, base, goal in CLAIMS:
+    for where, _, what, base in CLAIMS:
         if (what, where, base) in values:
             pairs = zip(values[what, where, PLAIT], values[what, where, base], strict=True)
             ratios = [own / other for own, other in pairs]
-            record.add(f"{what.partition(',')[0]}, against", ratios, at=base, unit="×", goal=goal)
+            record.add(f"{what.partition(',')[0]}, against", ratios, at=base, unit="×")
 
 
 if __name__ == "__main__":

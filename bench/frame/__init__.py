@@ -1,1 +1,1 @@
-"""Shared parts of all benchmarks: figures, goals, the machine, meters, and labs full of background ports."""
+"""Shared parts of all benchmarks: figures, the machine, meters, and labs full of background ports."""

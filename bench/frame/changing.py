@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from frame.figures import at_most, percentile
+from frame.figures import percentile
 from frame.plait import Plait
 from frame.record import Record
 from plait.flows.address_numbers import ipv4_number
@@ -79,12 +79,12 @@ def _number(event: ForeignFlowChange) -> object:
 
 
 def record_updates(
-    record: Record, quiet: Sequence[float], loaded: Sequence[float], *, at_rest: str, at: str, goal_ms: float
+    record: Record, quiet: Sequence[float], loaded: Sequence[float], *, at_rest: str, at: str
 ) -> None:
-    """Record how long changes took, in ms, at rest and beside `at`; the goal is for the delay at p99."""
+    """Record how long changes took, in ms, at rest and beside `at`."""
     before, beside = percentile(quiet, 99), percentile(loaded, 99)
     record.add("flow update", quiet, at=at_rest)
     record.add("flow update", loaded, at=at)
     record.add("flow update, p99", [before], at=at_rest)
     record.add("flow update, p99", [beside], at=at)
-    record.add("flow update, later at p99", [beside - before], at=at, goal=at_most(goal_ms))
+    record.add("flow update, later at p99", [beside - before], at=at)

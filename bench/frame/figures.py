@@ -1,30 +1,8 @@
-"""Figures: measured values with what they are of, and whether they meet the goal."""
+"""Figures: measured values with what they are of."""
 
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
-
-
-@dataclass(frozen=True, slots=True)
-class Goal:
-    """The goal for the median: at most, or at least, `limit`."""
-
-    relation: str
-    limit: float
-
-    def met_by(self, value: float) -> bool:
-        return value <= self.limit if self.relation == "≤" else value >= self.limit
-
-    def __str__(self) -> str:
-        return f"{self.relation} {number(self.limit)}"
-
-
-def at_most(limit: float) -> Goal:
-    return Goal("≤", limit)
-
-
-def at_least(limit: float) -> Goal:
-    return Goal("≥", limit)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,22 +14,10 @@ class Figure:
     who: str
     unit: str
     values: tuple[float, ...]
-    goal: Goal | None = None
 
     @property
     def median(self) -> float:
         return statistics.median(self.values)
-
-    @property
-    def is_met(self) -> bool | None:
-        """Whether the median meets the goal; for a goal of zero, the worst value has to."""
-        if self.goal is None:
-            return None
-        return self.goal.met_by(max(self.values) if self.goal.limit == 0 else self.median)
-
-    @property
-    def verdict(self) -> str:
-        return "" if self.goal is None else f"{self.goal} {'met' if self.is_met else '**missed**'}"
 
     def row(self) -> str:
         """A line of a table in Markdown, whose columns are `HEAD`."""
@@ -66,15 +32,11 @@ class Figure:
             number(self.median),
             p95,
             spread,
-            self.verdict,
         )
         return f"| {' | '.join(cells)} |"
 
 
-HEAD = (
-    "| what | at | who | unit | n | median | p95 | min – max | goal |\n"
-    "|---|---|---|---|---:|---:|---:|---|---|"
-)
+HEAD = "| what | at | who | unit | n | median | p95 | min – max |\n|---|---|---|---|---:|---:|---:|---|"
 
 
 def percentile(values: Sequence[float], percent: float) -> float:

@@ -16,7 +16,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from frame.figures import HEAD, Figure, Goal
+from frame.figures import HEAD, Figure
+from plait import __version__
 
 RESULTS = Path(__file__).resolve().parent.parent / "results"
 PAGE = RESULTS.parent / "figures.md"
@@ -29,6 +30,7 @@ class Record:
         self.name = f"{name}-{part}" if part else name
         self.figures: list[Figure] = []
         self._facts: dict[str, Any] = {
+            "version": __version__,
             "commit": _commit(),
             "command": " ".join(["bench/run", name, *sys.argv[1:]]),
             "machine": machine(),
@@ -44,10 +46,9 @@ class Record:
         who: str = "Plait",
         at: str = "",
         unit: str = "ms",
-        goal: Goal | None = None,
     ) -> Figure:
         """Print a figure and keep it; what was measured so far is on disk at any time."""
-        figure = Figure(what, at, who, unit, tuple(values), goal)
+        figure = Figure(what, at, who, unit, tuple(values))
         self.figures.append(figure)
         print(figure.row(), flush=True)
         RESULTS.mkdir(exist_ok=True)
@@ -72,14 +73,14 @@ def publish(names: Sequence[str]) -> None:
 def _section(path: Path) -> str:
     kept = json.loads(path.read_text())
     rows = [figure_of(each).row() for each in kept["figures"]]
-    about = f"`{kept['command']}`, at commit {kept.get('commit', 'unknown')}; {kept['machine']}"
+    build = f"Plait {kept.get('version', __version__)} ({kept.get('commit', 'unknown')})"
+    about = f"`{kept['command']}`, with {build}; {kept['machine']}"
     return "\n".join([f"## {path.stem}", "", about, "", HEAD, *rows, ""])
 
 
 def figure_of(kept: dict[str, Any]) -> Figure:
     """A figure as it was kept."""
-    goal = None if kept["goal"] is None else Goal(**kept["goal"])
-    return Figure(**{**kept, "values": tuple(kept["values"]), "goal": goal})
+    return Figure(kept["what"], kept["at"], kept["who"], kept["unit"], tuple(kept["values"]))
 
 
 def machine() -> str:
