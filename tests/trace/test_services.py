@@ -166,6 +166,23 @@ def test_packet_of_a_backend_to_another_endpoint_keeps_its_source(version: int) 
 
 
 @both
+def test_a_service_with_all_ports_forwards_unlisted_ones_unchanged(version: int) -> None:
+    through = switch(Kept(*put(msgspec.structs.replace(SHOP, has_all_ports=True))).compiler)
+    assert Client(A, version, through).backend(80) == f"{address(A2, version)} 8080"
+    for build in (packets.tcp, packets.udp, packets.sctp):
+        client = Client(A, version, through)
+        end = client.send(
+            build(mac_number(A.mac), mac_number(MAC), address(A, version), ADDRESS[version], 9100)
+        )
+        assert isinstance(end, Sent)
+        asked = ends_of(end.packet.fields)
+        assert (str(ip_address(asked.target)), asked.target_port) == (address(A2, version), 9100)
+        delivered = client.hear(A2, packets.answer(end.packet, mac_number(A2.mac), mac_number(A.mac)))
+        assert isinstance(delivered, Delivered)
+        assert str(ip_address(ends_of(delivered.packet.fields).source)) == ADDRESS[version]
+
+
+@both
 def test_sctp_keeps_its_port(version: int) -> None:
     sctp = msgspec.structs.replace(SHOP, ports=(ServicePort(Protocol.SCTP, 99, 99),))
     through = switch(Kept(*put(sctp)).compiler)

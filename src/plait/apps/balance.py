@@ -38,12 +38,19 @@ from plait.apps.affinity import ClientTable, client_table
 from plait.apps.backend_failover import with_failover
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
-from plait.apps.service_connections import KNOWN_PRIORITY, NEW_PRIORITY, TURNED, networks_of_clients
+from plait.apps.service_connections import (
+    KNOWN_PRIORITY,
+    NEW_PRIORITY,
+    TURNED,
+    at_balanced_port,
+    networks_of_clients,
+    priority_of,
+)
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_port, version_of
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, NETWORK, ROUTER, SERVICE
@@ -131,7 +138,7 @@ def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]
     service = lens.service(id)
     ports = [
         _NumberedPort(port, number)
-        for port in (service.ports if service is not None else ())
+        for port in (service.balanced_ports if service is not None else ())
         if (number := lens.service_number(id, port.protocol, port.number)) is not None
     ]
     return (service if ports else None), ports
@@ -211,8 +218,8 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
     look_up = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
     for port, number, _ in ports:
         way = apply(SERVICE.set(number), look_up)
-        asked = match(**here, **WHOLE, **at_port(port.protocol, "dst", port.number))
-        yield flow(Table.SERVICE, 110, asked, way)
+        asked = match(**here, **WHOLE, **at_balanced_port(port.protocol, "dst", port.number))
+        yield flow(Table.SERVICE, priority_of(port.number, 110), asked, way)
         if port.protocol is Protocol.UDP and len(_of_udp(ports)) > 1:
             known = match(**here, **LINK.is_(link_of(PROTO_UDP, port.number)))
             yield flow(Table.SERVICE, 120, known, way)
@@ -296,8 +303,8 @@ def _in_fragments(
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
     for each in served:
-        put_together = match(**new, **WHOLE, **at_port(Protocol.UDP, "dst", each.port.number))
-        yield flow(Table.BACKEND, NEW_PRIORITY, put_together, known(each))
+        put_together = match(**new, **WHOLE, **at_balanced_port(Protocol.UDP, "dst", each.port.number))
+        yield flow(Table.BACKEND, priority_of(each.port.number, NEW_PRIORITY), put_together, known(each))
     fragment = {**new, **FRAGMENT, "ct_nw_proto": PROTO_UDP}
     if is_certain:
         yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment), known(served[0]))

@@ -229,7 +229,7 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
     service = lens.service(id)
     if service is None:
         return frozenset()
-    has_udp = any(port.protocol is Protocol.UDP for port in service.ports)
+    has_udp = any(port.protocol is Protocol.UDP for port in service.balanced_ports)
     backends = lens.backends(id) if has_udp else ()
     unchecked = unchecked_of(lens, service, backends)
     return frozenset(
@@ -268,7 +268,7 @@ def ended(
 
     Tenants may use the same addresses: skip pairs that another service in `all_services` has, too.
     """
-    protocols = {each.protocol for each in one.service.ports} - {Protocol.UDP}
+    protocols = {each.protocol for each in one.service.balanced_ports} - {Protocol.UDP}
     ways = one.ways if other is None else one.ways - other.ways
     if not ways or not protocols:
         return
@@ -287,6 +287,6 @@ def _to(service: Service, port: ServicePort, backend: Backend) -> Iterator[Flush
             yield FlushConnections(
                 None,
                 protocol=PROTO_UDP,
-                original=OneWay(dst=address, dst_port=port.number),
-                reply=OneWay(src=own, src_port=port.target),
+                original=OneWay(dst=address, dst_port=port.number or None),
+                reply=OneWay(src=own, src_port=port.target or None),
             )

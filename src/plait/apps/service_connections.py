@@ -39,6 +39,7 @@ reset of an open connection, which must not depend on the agent.
 
 from collections.abc import Iterator
 from itertools import product
+from typing import Literal
 
 from plait.apps.address_backends import network_for
 from plait.apps.tracking import ZONE_OF_TRANSLATED
@@ -53,6 +54,7 @@ from plait.flows.matches import (
     IP_TYPES,
     NEW,
     WHOLE,
+    Fields,
     at_port,
     in_state,
     version_of,
@@ -61,7 +63,7 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, OUT_PORT, SERVICE
 from plait.model.policy import Protocol
-from plait.model.services import Service
+from plait.model.services import ANY_PORT, Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
 from plait.wire.openflow.actions import (
@@ -122,6 +124,16 @@ SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_
 _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
 
 
+def at_balanced_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
+    """As `at_port`, but `ANY_PORT` matches all ports."""
+    return {"ip_proto": protocol.number} if number == ANY_PORT else at_port(protocol, end, number)
+
+
+def priority_of(number: int, of_listed: int) -> int:
+    """Return the priority of a port's flow. A port that a service lists comes before `ANY_PORT`."""
+    return of_listed - 2 if number == ANY_PORT else of_listed
+
+
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that are the same on every host."""
     itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
@@ -169,10 +181,9 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
     for address, ports in ports_of.items():
         source = prefix_match(address, "src")
         for protocol, target in ports:
-            answer = match(**source, **at_port(protocol, "src", target))
-            yield flow(
-                Table.RESTORE, 100 + above, answer, handshake if protocol is Protocol.TCP else restored
-            )
+            answer = match(**source, **at_balanced_port(protocol, "src", target))
+            onward = handshake if protocol is Protocol.TCP else restored
+            yield flow(Table.RESTORE, priority_of(target, 100 + above), answer, onward)
         yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
         if is_address:
             yield flow(
@@ -222,9 +233,12 @@ def _direct_connections(address: str, ports: set[tuple[Protocol, int]], vnis: se
         to_backend = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
         yield flow(Table.SERVICE, 80, match(**to_backend, **FRAGMENT), tracked(nat(), commit=False))
         for protocol, target in ports:
-            yield flow(
-                Table.SERVICE, 90, match(**to_backend, **WHOLE, **at_port(protocol, "dst", target)), remember
-            )
+            to_port = {**to_backend, **WHOLE, **at_balanced_port(protocol, "dst", target)}
+            if (protocol, target) == (Protocol.TCP, ANY_PORT):
+                # This also matches the answers to the backend's own connections, which need no entry.
+                yield flow(Table.SERVICE, 87, match(**to_port), tracked(nat(), commit=False))
+                to_port["tcp_flags"] = TCP_SYN, _FLAGS
+            yield flow(Table.SERVICE, priority_of(target, 90), match(**to_port), remember)
 
 
 def refusals(lens: Lens, id: str) -> Iterator[Flow]:

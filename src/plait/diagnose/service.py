@@ -214,14 +214,7 @@ def _judge_backends(
 ) -> Served:
     """Return each backend, judged if it gets new connections."""
     service = state.service
-    port = next(
-        (
-            port
-            for port in service.ports
-            if (port.protocol, port.number) == (attempt.protocol, attempt.number)
-        ),
-        None,
-    )
+    port = service.port_at(attempt.protocol, attempt.number)
     if port is None:
         offered = ", ".join(f"{port.number}/{port.protocol}" for port in service.ports)
         asked = f"{attempt.number}/{attempt.protocol}"

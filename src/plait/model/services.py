@@ -81,7 +81,8 @@ class HealthCheck(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
 
     def port_among(self, ports: Iterable["ServicePort"]) -> int | None:
         """Return the check's own port, or else the target of the first of these ports of its protocol."""
-        return self.port or next((port.target for port in ports if port.protocol is self.protocol), None)
+        targets = (port.target for port in ports if port.protocol is self.protocol)
+        return self.port or next((target for target in targets if target != ANY_PORT), None)
 
 
 class BackendCheck(HealthCheck, frozen=True, gc=False):
@@ -109,6 +110,17 @@ class ServicePort(msgspec.Struct, frozen=True, gc=False):
                 f"port {self.number}/sctp can't forward to port {self.target}",
                 "SCTP ports are not translated; let the backends listen on the same port",
             )
+
+
+class _OtherPorts(ServicePort, frozen=True, gc=False):
+    """All ports of a protocol that a service does not list. No record has one."""
+
+    def __post_init__(self) -> None:
+        pass
+
+
+ANY_PORT = 0
+_OTHER_PORTS = tuple(_OtherPorts(protocol, ANY_PORT, ANY_PORT) for protocol in Protocol if protocol.has_ports)
 
 
 def _check_unique(ports: tuple[ServicePort, ...], owner: str) -> None:
@@ -193,6 +205,10 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     `prefers_local`: they get others only if none of these takes the connection; an older agent ignores it.
     `sticky_ports`: those with client affinity, whatever `affinity` is. `is_retired`: all containers that
     declared it were removed, and it only keeps its address for the next ones.
+
+    A swarm's service `has_all_ports`: it forwards each port that it does not list to the same port of a
+    backend. Its `shared_names` are DNS names that others may have, too, and exist while a backend takes
+    connections. An older agent ignores both.
     """
 
     kind: ClassVar[str] = "service"
@@ -214,6 +230,8 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     orchestration: Orchestration | None = None
     prefers_local: bool = False
     is_retired: bool = False
+    has_all_ports: bool = False
+    shared_names: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")
@@ -234,6 +252,20 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     def affinity_s(self) -> int:
         """See `AFFINITY_S`."""
         return AFFINITY_S if self.orchestration is None else self.orchestration.affinity_s
+
+    @property
+    def balanced_ports(self) -> tuple[ServicePort, ...]:
+        """Its ports, and with `has_all_ports` also the number `ANY_PORT` of each protocol."""
+        return (*self.ports, *_OTHER_PORTS) if self.has_all_ports else self.ports
+
+    def port_at(self, protocol: Protocol, number: int | None) -> ServicePort | None:
+        """Return the port that takes a client's connection; None if the service refuses it."""
+        for port in self.ports:
+            if (port.protocol, port.number) == (protocol, number):
+                return port
+        if self.has_all_ports and protocol.has_ports and number:
+            return ServicePort(protocol, number, number)
+        return None
 
     def is_sticky(self, port: ServicePort) -> bool:
         """Whether a client of one of its ports keeps its backend."""
@@ -347,9 +379,9 @@ class Backend(Entity, frozen=True, kw_only=True, gc=False):
         return next((each.target for each in same), None)
 
     def served(self, service: Service) -> tuple[ServicePort, ...]:
-        """Return the service's ports that it serves, each with its own target."""
+        """Return the service's `balanced_ports` that it serves, each with its own target."""
         if self.ports is None:
-            return service.ports
+            return service.balanced_ports
         targets = ((each, self.target(each)) for each in service.ports)
         return tuple(msgspec.structs.replace(each, target=to) for each, to in targets if to is not None)
 

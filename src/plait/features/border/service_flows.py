@@ -11,6 +11,7 @@ Every host with a backend has these flows, so they are in place when the service
 from collections.abc import Iterator
 
 from plait.apps.balance import hashed, target_of
+from plait.apps.service_connections import at_balanced_port, priority_of
 from plait.apps.tracking import OVERDUE
 from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel
 from plait.features.border.model import Border
@@ -19,7 +20,7 @@ from plait.flows.actions import TO_DESTINATION, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, NEW, at_port, in_state, version_of
+from plait.flows.matches import ETH_TYPES, NEW, in_state, version_of
 from plait.flows.pipeline import FIRST, Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network
@@ -87,19 +88,28 @@ def _balanced(lens: Lens, service: Service, network: Network, address: str, zone
     for table in (Table.NEIGHBOUR, Table.ENCAPSULATE):  # They follow a tracker: see `apps/tracking.py`.
         yield flow(table, FIRST, match(**OVERDUE), b"")
     backends = border_backends(lens, service).get(lens.here_is(), [])
-    for port in service.ports:
+    for port in service.balanced_ports:
         number = lens.service_number(service.id, port.protocol, port.number)
         weighted = (target_of(backend, address, port) for backend in backends for _ in backend.slots)
         targets = [*filter(None, weighted)]
         if number is None or not targets:
             continue
-        to_port = {**inside, **prefix_match(address, "dst"), **at_port(port.protocol, "dst", port.number)}
+        to_port = {
+            **inside,
+            **prefix_match(address, "dst"),
+            **at_balanced_port(port.protocol, "dst", port.number),
+        }
         choose = apply(SERVICE.set(number), hashed(service, port, len(targets), basis=0))
         new = match(**to_port, **NEW)
-        yield flow(Table.BORDER_BACKEND, 100, new, instructions(choose, goto(Table.BORDER_SLOT)))
+        yield flow(
+            Table.BORDER_BACKEND,
+            priority_of(port.number, 100),
+            new,
+            instructions(choose, goto(Table.BORDER_SLOT)),
+        )
         for slot, target in enumerate(targets):
             chosen = match(eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(slot))
-            towards = nat("dst", first=packed(target.address), first_port=target.port)
+            towards = nat("dst", first=packed(target.address), first_port=target.port or None)
             translated = ct(towards, commit=True, zone=zone, table=Table.NEIGHBOUR)
             yield flow(Table.BORDER_SLOT, 100, chosen, apply(set_next_hop(target.address), translated))
 

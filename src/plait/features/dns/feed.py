@@ -284,7 +284,7 @@ def _service(lens: Lens, id: str) -> NamedService | None:
     taking = lens.attended(living, lambda each: each.port)
     return NamedService(
         network=service.network,
-        names=names_of_service(service),
+        names=(*names_of_service(service), *(service.shared_names if taking else ())),
         ips=service.ips,
         backends=tuple(dict.fromkeys(address for backend in taking for address in backend.ips)),
         ports=tuple((str(port.protocol), port.number, port.name) for port in service.ports),

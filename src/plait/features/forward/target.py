@@ -128,11 +128,11 @@ def _identity(thing: Port | Service) -> object:
 
 def _tcp_port(service: Service, number: int) -> ServicePort:
     """Raises IntentError if the service has no such port."""
-    targets = {each.number: each for each in service.ports if each.protocol is Protocol.TCP}
-    if number not in targets:
-        remedy = f"choose {' or '.join(map(str, targets))}" if targets else "name a port behind it"
+    if (port := service.port_at(Protocol.TCP, number)) is None:
+        numbers = [str(listed.number) for listed in service.ports if listed.protocol is Protocol.TCP]
+        remedy = f"choose {' or '.join(numbers)}" if numbers else "name a port behind it"
         raise IntentError(f"service {service.name!r} has no TCP port {number}", remedy)
-    return targets[number]
+    return port
 
 
 async def _backends(store: Store, service: Service, port: ServicePort, caller: str) -> list[tuple[Port, int]]:

@@ -24,7 +24,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     Without `addresses` and `subnets` it gets one address of each IP version that the network has subnets of.
     `is_declared`: its ports and its health check follow the labels of its containers. `is_local`: clients
-    inside get only the backends of their own host. `prefers_local`: see `Service`.
+    inside get only the backends of their own host. `Service` explains the other fields.
     """
 
     name: str
@@ -41,6 +41,8 @@ class ServiceSpec(msgspec.Struct, frozen=True, kw_only=True):
     sticky_ports: tuple[tuple[Protocol, int], ...] = ()
     orchestration: Orchestration | None = None
     prefers_local: bool = False
+    has_all_ports: bool = False
+    shared_names: tuple[str, ...] = ()
 
 
 class HealthCheckChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -116,7 +118,7 @@ def parse_health(text: str) -> HealthCheckChange:
 def check(service: Service) -> None:
     """Raise Invalid if a service has an impossible setting."""
     label = f"service {service.name!r}"
-    if not service.ports:
+    if not service.balanced_ports:
         raise Invalid(f"{label} has no port", "give one with --port, like 80:8080/tcp")
     checks.at_most(MAX_PORTS, service.ports, "ports", label)
     checks.at_most(MAX_ALIASES, service.aliases, "aliases", label)

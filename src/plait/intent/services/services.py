@@ -195,6 +195,8 @@ class _Making:
             prefers_local=spec.prefers_local,
             sticky_ports=spec.sticky_ports,
             orchestration=spec.orchestration,
+            has_all_ports=spec.has_all_ports,
+            shared_names=spec.shared_names,
         )
         service_spec.check(service)
         if not fixed:

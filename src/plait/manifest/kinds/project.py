@@ -34,6 +34,7 @@ from plait.manifest.kinds.topology import (
 from plait.model.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network, Port
 from plait.model.policy import Group
+from plait.model.services import Service
 
 _CORE: tuple[type[ManifestObject], ...] = (
     NetworkObject,
@@ -93,6 +94,11 @@ class StoredProject:
             and (each.name in pods or ATTACHED_DEVICE.fullmatch(each.device or ""))
             and key not in self.owned
         }
+        self._of_swarm = {
+            ObjectKey(ServiceObject.kind, service.name): service
+            for service in entities.own(Service)
+            if service.has_all_ports
+        }
         self.containers = {
             ObjectKey(PortObject.kind, each.name): each for each in entities.own(Port) if each.workload
         }
@@ -114,6 +120,8 @@ class StoredProject:
         for each in self.objects.values():
             if each.key in self.owned:
                 continue
+            if each.key in self._of_swarm and not self._of_swarm[each.key].ports:
+                continue  # No file can describe it, and its swarm creates it again.
             if not self.is_tied(each):
                 yield each
             elif isinstance(each, FloatingObject):
@@ -159,4 +167,4 @@ class StoredProject:
             return True
         if isinstance(thing, GroupObject):
             return _OWN_GROUP.fullmatch(thing.name) is not None
-        return self.is_tied(thing)
+        return thing.key in self._of_swarm or self.is_tied(thing)

@@ -21,7 +21,7 @@ from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.containers import container_key
 from plait.model.policy import Protocol
-from plait.model.services import Backend, Service
+from plait.model.services import ANY_PORT, Backend, Service
 from plait.model.sites import Site
 from plait.model.topology import Span, span
 
@@ -221,7 +221,11 @@ def _backends(judge: ProjectJudge, service: Service, end: ExpectedEnd) -> Iterat
     first, last = end.ports or (0, 0xFFFF)
     for backend, parties in found:
         for party, port in product(parties, backend.served(service)):
-            if end.protocol in (Protocol.ANY, port.protocol) and first <= port.number <= last:
+            if end.protocol not in (Protocol.ANY, port.protocol):
+                continue
+            if port.number == ANY_PORT:
+                yield _Target(party, port.protocol, (first, last))
+            elif first <= port.number <= last:
                 yield _Target(party, port.protocol, (port.target, port.target))
 
 

@@ -107,7 +107,7 @@ def _conjunctions_wanted(view: View) -> Iterable[str]:
 def _services_wanted(view: View) -> Iterator[str]:
     """The ports of services."""
     for service in view.all(Service):
-        for port in service.ports:
+        for port in service.balanced_ports:
             yield f"{service.id}/{port.protocol}/{port.number}"
 
 
