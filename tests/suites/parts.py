@@ -38,6 +38,8 @@ GATE = {
         "docker/test_host_faults.py::test_a_switch_without_its_agent_passes_over_a_backend_that_has_ended",
         "host_uplink/test_suggest.py::test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules",
     ),
+    # An overlay's virtual addresses and Docker's ingress need IPVS.
+    "swarm": ("swarm",),
     # The reference application beside Docker's bridge, and its move.
     "reference": (
         "reference",
@@ -118,6 +120,7 @@ def machines() -> Iterator[Part]:
             "upgraded",
             "notified",
             "evpn",
+            "swarm",
             "containers",
             "shapes",
             "release",

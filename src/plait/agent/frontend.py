@@ -62,7 +62,7 @@ class Site:
 
     @property
     def store(self) -> Store:
-        """The store, for records that no replica has, such as a swarm's addresses."""
+        """The store, for records that no replica has."""
         return self.own.replica
 
     def docker_engine(self) -> "DockerEngine":
@@ -104,6 +104,8 @@ class Site:
 
     async def create_port(self, project: str, spec: PortSpec, *, is_owned: bool) -> Port:
         """Create a port. Only one that the host owns needs no store. Raises as `OwnPorts.create`."""
+        if is_owned and spec.addresses and self.own.records.is_of_swarm(spec.network):
+            return await self.own.create_assigned(project, spec)
         if is_owned:
             return await self.own.create(project, spec)
         await self.own.stored()  # The device's former port may still be in the store.

@@ -128,6 +128,7 @@ class Engine:
         dockerd = spawn(
             [
                 *self._inside,
+                *("env", "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1"),  # A swarm's tasks ask no registry.
                 "dockerd",
                 f"--host=unix://{self.socket}",
                 f"--pidfile={self._pid_file}",

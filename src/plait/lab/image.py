@@ -4,7 +4,7 @@ import io
 import tarfile
 from pathlib import Path
 
-from plait.docker.driver.package import busybox
+from plait.docker.driver.package import with_libraries
 
 IMAGE = "lab"
 PAGE = b"it works"
@@ -16,7 +16,7 @@ def write_image(folder: Path) -> Path:
     """A new archive for `docker import`. Raises Invalid if there is no busybox."""
     archive = folder / "image.tar"
     with tarfile.open(archive, "w") as tar:
-        for place, source in busybox().items():
+        for place, source in with_libraries("busybox").items():
             tar.add(source, place)
         for command in _COMMANDS:
             link = tarfile.TarInfo(f"bin/{command}")

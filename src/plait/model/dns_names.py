@@ -11,6 +11,8 @@ from plait.model.services import Service
 
 _UNTIL_NAMED = re.compile(r"docker-[0-9a-f]{12}\Z")
 """The name of a container's port until the container's name is known, or if another port has that."""
+_OF_TASK = re.compile(r".+\.[0-9a-z]{25}\Z")
+"""The name of a swarm's task, which only one of its ports can have as its own."""
 
 
 def names_of_port(port: Port) -> tuple[str, ...]:
@@ -20,6 +22,11 @@ def names_of_port(port: Port) -> tuple[str, ...]:
         return tuple(map(str.lower, names))
     names += [port.hostname] if port.hostname is not None else []
     return _ordered((*names, *port.aliases), first=port.name)
+
+
+def is_of_task(port: Port) -> bool:
+    """Whether a port has the name of a swarm's task."""
+    return any(map(_OF_TASK.match, port.aliases))
 
 
 def names_of_service(service: Service) -> tuple[str, ...]:
@@ -33,6 +40,11 @@ def _ordered(names: Iterable[str], *, first: str) -> tuple[str, ...]:
     return tuple(
         sorted(
             {name.lower() for name in names},
-            key=lambda name: (_UNTIL_NAMED.match(name) is not None, name != own, name),
+            key=lambda name: (
+                _UNTIL_NAMED.match(name) is not None,
+                name != own,
+                not _OF_TASK.match(name),
+                name,
+            ),
         )
     )

@@ -115,6 +115,11 @@ class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
     placed_in: str = ""
 
 
+def is_swarm_id(network: str) -> bool:
+    """Whether a swarm's managers have created a network. Their ids have 25 characters, and an engine's 64."""
+    return len(network) == 25
+
+
 class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     """The Docker network `id` of `host`, which represents the Plait network `network`.
 
@@ -144,8 +149,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_of_swarm(self) -> bool:
-        """Whether a swarm's managers have created it. Their ids have 25 characters, and an engine's 64."""
-        return len(self.id) == 25
+        return is_swarm_id(self.id)
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")

@@ -259,6 +259,33 @@ PARTLY_FILTERED = _warning(
     "use only Plait's networks, without plait.gateway=docker",
     subject="{container}",
 )
+INGRESS_UNFILTERED = _warning(
+    "swarm-ingress-unfiltered",
+    "the security groups of service {service!r} don't see traffic from Docker's ingress",
+    "replace its 'ports:' by the labels plait.service and plait.publish, which keep clients' addresses",
+    subject="{service}",
+)
+SWARM_WAITS = FaultKind(
+    "swarm-waits",
+    "the swarm has no address for {waiting} ({reason})",
+    "Plait makes the swarm try again; if this lasts, see 'journalctl -u docker' on its leader",
+)
+SWARM_LACKS_PLUGIN = FaultKind(
+    "swarm-lacks-plugin",
+    "nodes of the swarm lack the plugin for {waiting}",
+    "run 'plait docker swarm' on every node",
+)
+SWARM_LABELS_UNSTORED = FaultKind(
+    "swarm-labels-unstored",
+    "the changed labels of the swarm's {services} are not in force, not even for new tasks",
+    "let the agent of one of the swarm's managers reach the store",
+)
+SWARM_REFUSED = FaultKind(
+    "swarm-object-refused",
+    "the swarm's {object} is not in force, because {reason}",
+    "remove that cause, or create it again in the swarm",
+    subject="{object}",
+)
 _MISSES = "firewall rule {rule} misses network {network!r}, "
 RULE_MISSES_TRANSLATED = _warning(
     "rule-misses-translated",

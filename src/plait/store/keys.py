@@ -248,8 +248,13 @@ APPLICATIONS = application.prefix()
 placement = KeyPattern[str, str]("placement/{project}/{id}")
 """The same record as `application`, for the hosts that have Docker networks of the project."""
 
+swarm_catalog = KeyPattern[str]("swarm-catalog/{swarm}")
+"""The networks and services of a Docker swarm (its id), which only its managers can read."""
+SWARM_CATALOGS = swarm_catalog.prefix()
+
+# Agents of earlier versions use the other keys of a swarm.
 service_labels = KeyPattern[str]("swarm-labels/{swarm}")
-"""Labels for Plait of the services of a Docker swarm (its id), which only its managers can read."""
+"""Labels for Plait of a swarm's services."""
 SERVICE_LABELS = service_labels.prefix()
 UNREAD_SERVICE_LABELS = service_labels("unread")
 """Exists while a manager of a swarm could not read labels that a new task may have; the value is `{}`."""
@@ -265,11 +270,6 @@ def swarm_prefix(pool: str) -> str:
 def swarm(pool: str, address: str) -> str:
     """One of them: PROJECT/ID of the service that answers there, or empty."""
     return swarm_prefix(pool) + address
-
-
-def swarm_pool(key: str) -> str:
-    """Return the pool of such a key."""
-    return key.removeprefix(SWARM).partition("/")[0].replace("_", "/")
 
 
 # -- Hosts

@@ -247,6 +247,7 @@ _CORE = (
     RecordKind(keys.rekey.pattern, BUNDLED),
     RecordKind(keys.leftover.pattern, BUNDLED),
     RecordKind(keys.swarm("{pool}", "{address}"), BUNDLED),
+    RecordKind(keys.swarm_catalog.pattern, NONE),
     RecordKind(keys.service_labels.pattern, NONE),
     RecordKind(keys.api_token.pattern, NONE),
     RecordKind(keys.GOSSIP_KEYS, NONE),

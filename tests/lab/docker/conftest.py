@@ -7,22 +7,18 @@ from itertools import count
 
 import pytest
 from tests.lab.conftest import lab_name
-from tests.lab.docker.containers import says
 from tests.lab.docker.outage import STORES, store_as
 from tests.lab.outside.ways import external
 
 from plait.intent import audit
 from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
-from plait.lab.host import plait_command
 from plait.lab.lab import Lab
-from plait.lab.switch import run
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.entities import Network
 from plait.model.policy import CLOSED
 from plait.store import keys
 
-PLUGIN = "plait:latest"
 _numbers = count(1)
 
 Engines = dict[str, Engine]
@@ -91,49 +87,6 @@ def network(engines: Engines) -> MakeNetwork:
         return name
 
     return make
-
-
-@pytest.fixture(scope="module")
-def manager(all_engines: Engines) -> Iterator[Engine]:
-    """The first of three engines that are a swarm, each with the plugin.
-
-    Only one module may use it: in a second swarm of the same daemons, Docker's gossip finds no peers.
-    """
-    with ThreadPoolExecutor() as pool:
-        # A host says which plugins it has when it joins, and then not for a while.
-        list(pool.map(_install, all_engines.values()))
-    first, *others = all_engines.values()
-    address = first.host.address
-    first.docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
-    token = first.docker("swarm", "join-token", "--quiet", "worker")
-
-    def join(engine: Engine) -> None:
-        own = engine.host.address
-        engine.docker("swarm", "join", "--token", token, "--advertise-addr", own, f"{address}:2377")
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(join, others))
-        wait_until(lambda: all(map(_has_ingress, all_engines.values())), "Docker has its ingress devices")
-        yield first
-        list(pool.map(_leave, (*others, first)))
-
-
-def _install(engine: Engine) -> None:
-    package = engine.host.directory / "package"
-    agent = engine.host.directory / "swarm.sock"
-    run([plait_command(), "docker", "plugin", str(package), "--agent", str(agent)])
-    engine.docker("plugin", "create", "plait", str(package))
-    engine.docker("plugin", "enable", "plait")
-
-
-def _has_ingress(engine: Engine) -> bool:
-    return "ingress-sbox" in says(engine, "network", "inspect", "docker_gwbridge")
-
-
-def _leave(engine: Engine) -> None:
-    engine.docker("swarm", "leave", "--force")
-    engine.docker("network", "rm", "docker_gwbridge")
-    engine.docker("plugin", "rm", "--force", "plait")
 
 
 def create_network(name: str, *options_and_engine: str | Engine) -> None:

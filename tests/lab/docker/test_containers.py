@@ -13,7 +13,7 @@ from tests.lab.outside.ways import exit_of
 from tests.support.flowwatch import FlowWatch
 from tests.support.meeting import unmet
 
-from plait.docker.containers.service_labels import SERVICE_ID
+from plait.docker.swarm.catalog import SERVICE_ID
 from plait.intent import Intent, NotFound
 from plait.lab.engine import Engine
 from plait.lab.errors import CommandError

@@ -28,10 +28,11 @@ from plait.store.kinds import (
 
 OF_MEMBERS = {
     *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
+    "swarm-catalog",
     *("swarm", "swarm-labels", "spare", "forward", "reserved", "foreign", "accepted-problems", "alerts"),
 }
 """The folders besides intent in which every member of a cluster may write (`cluster/etcd/roles.py`)."""
-NO_KEYS = ("is_subnet", "swarm_pool")
+NO_KEYS = ("is_subnet",)
 
 
 def test_every_key_of_the_layout_has_a_kind() -> None:

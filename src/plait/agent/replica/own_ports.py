@@ -123,6 +123,25 @@ class OwnPorts(Part):
         """Create a port of this host. Raises IntentError, Invalid, StoreError."""
         return await self._with_addresses(project, spec, lambda intent, held: intent.ports.create(held))
 
+    async def create_assigned(self, project: str, spec: PortSpec) -> Port:
+        """As `create`, with addresses that a swarm has assigned, so that the host need not hold them."""
+        view = await load(self.records, project, spec.network)
+        asked = map(spelling.address, spec.addresses or ())
+        if await self.is_claimed([keys.address(subnet_around(ip, view).id, str(ip)) for ip in asked]):
+            return await self.create(project, spec)  # It recalls a spare address, or names the owner.
+        return await self._locally(project, lambda intent: intent.ports.create(spec))
+
+    async def is_claimed(self, claims: Sequence[str]) -> bool:
+        """Whether the replica has one of these keys, or a store that answers."""
+        present = [key for key in claims if key in self.records.items]
+
+        async def ask_store() -> None:
+            present.extend((await self.replica.get(claims)).items)
+
+        if claims and not present:
+            await self._if_store_answers(ask_store)
+        return bool(present)
+
     async def add_address(self, port: Port, spec: PortSpec) -> Port:
         """Give a port the one further address that `spec` asks for. Raises as `create`."""
 

@@ -22,6 +22,7 @@ from plait.agent.state_cache import StateCache
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Endpoint, Entity, Host, Port
 from plait.model.external import Publication
 from plait.model.services import Backend, BackendHealth, Service
@@ -92,6 +93,11 @@ class ReplicaRecords(MemoryStore):
 
     def port(self, id: str) -> Port | None:
         return self.find(Port, keys.bound(self.host, id))
+
+    def is_of_swarm(self, network: str) -> bool:
+        """Whether a swarm assigns addresses in a network (an id)."""
+        dockers = self.find_all(DockerNetwork, keys.docker.prefix(self.host))
+        return any(docker.is_of_swarm and docker.network == network for docker in dockers)
 
     def pending_backends(self, ports: Iterable[str]) -> dict[str, Pending]:
         endings = tuple(f"/backend/{port}" for port in ports)

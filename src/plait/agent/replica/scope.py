@@ -20,7 +20,8 @@ _FOLDERS = (keys.NETWORKS, keys.ROUTERS, keys.GROUPS, keys.ADDRESS_GROUPS, keys.
 
 def of_host(host: str) -> set[str]:
     """Return the prefixes from which all others follow."""
-    return {keys.EXTERNAL, *(kind.prefix(host) for kind in (keys.bound, keys.docker, keys.spare, keys.exit))}
+    own = (kind.prefix(host) for kind in (keys.bound, keys.docker, keys.spare, keys.exit))
+    return {keys.EXTERNAL, keys.SWARM_CATALOGS, *own}
 
 
 def of_network(project: str, network: str) -> tuple[str, str]:

@@ -28,6 +28,7 @@ from plait.intent.ports.deletion import delete_ports
 from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.dns_names import is_of_task
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
@@ -36,7 +37,7 @@ from plait.model.services import Backend, BackendHealth
 from plait.store import keys, relations
 from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, Write
 from plait.store.kinds import CLAIM, has_trait, key_of, records_of, records_of_all, type_at
-from plait.store.reads import Items, as_read, decode_all, portions, read_all
+from plait.store.reads import Items, as_read, decode_all, portions, read_all, read_objects
 
 _PORTS_TOGETHER = 12
 """Their requests are joined (`joint_requests.py`)."""
@@ -151,7 +152,7 @@ class Writer:
             return await self._plan_port(before, fitted)
         compares, writes = ([], []) if before is None else await readdressed(self._store, before, port)
         for claim in stored.keys() & claims:
-            await self._refuse_foreign(claim, stored[claim].value)
+            await self._refuse_foreign(port, claim, stored[claim].value)
             writes.append(Delete(spares.spare_key(self._host, claim)))
         compares += (as_read(stored, key) for key in (*needed, *claims))
         return compares, [*writes, *_writes_between(had, records_of(port))]
@@ -175,7 +176,7 @@ class Writer:
             return replace(port, name=before.name)
         return replace(port, name=f"{port.name[:54]}-{names.new_id()}")
 
-    async def _refuse_foreign(self, claim: str, owner: bytes) -> None:
+    async def _refuse_foreign(self, port: Port, claim: str, owner: bytes) -> None:
         """Raises IntentError unless a claim is a spare address of this host."""
         if owner == spares.owner(self._host):
             return
@@ -186,6 +187,12 @@ class Writer:
         # A port of this host without a link is about to be removed.
         if spares.holder(owner) or (await self._store.verify([bound])).items:
             raise error
+        # A swarm assigns an address again when its task has ended, which that task's host may write later.
+        if self._records.is_of_swarm(port.network):
+            others = await read_objects(self._store, Port, [keys.port(port.network, owner.decode())])
+            is_freed = not (await self._store.get([claim])).items or any(not other.ips for other in others)
+            if is_freed or any(map(is_of_task, others)):
+                raise error
         raise _Lost(error.problem, "restart the container")
 
     async def _retire_port(self, key: str, change: Pending) -> None:

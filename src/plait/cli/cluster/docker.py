@@ -206,6 +206,40 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     click.echo("\n".join(moved.lines))
 
 
+@local_command("plait docker swarm", "plait docker swarm --undo", group=docker)
+@click.option("--undo", is_flag=True, help="Remove the plugin instead.")
+def swarm(session: Session, undo: bool) -> None:
+    """Prepare this node of a swarm for networks with the driver plait:swarm.
+
+    Run it on every node, before or after the node joins the swarm. It installs a plugin, without a registry.
+    Docker is not restarted, and its overlays stay as they are.
+    """
+    import asyncio
+
+    from plait.agent.options.config import load
+    from plait.agent.options.option import ConfigError
+    from plait.cluster.services import MachineError
+    from plait.docker.driver.plugin import swarm_socket
+    from plait.docker.swarm.setup import PLUGIN, install, remove
+    from plait.net.docker.engine import TROUBLE, DockerEngine
+
+    try:
+        if not undo:
+            _offer_networks()
+        config = load()
+    except (ConfigError, MachineError) as error:
+        raise click.ClickException(str(error)) from None
+    except OSError as error:
+        raise click.ClickException(f"{error.filename}: {error.strerror}; run this as root") from None
+    engine = DockerEngine.at(config.docker_engine)
+    try:
+        asyncio.run(remove(engine) if undo else install(engine, swarm_socket(config)))
+    except TROUBLE as error:
+        problem = f"Docker at {config.docker_engine} has failed ({error})"
+        raise click.ClickException(f"{problem}: check that 'docker plugin ls' works") from None
+    session.send(detailed({"driver": PLUGIN, "plugin": "removed" if undo else "enabled"}))
+
+
 @local_command("plait docker plugin ./plait-plugin", group=docker)
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.option(
@@ -216,11 +250,11 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     help="The agent's socket for swarm requests, which is next to its main socket.",
 )
 def plugin(session: Session, folder: Path, agent: Path) -> None:
-    """Build the plugin that a swarm's hosts need in a new FOLDER, without a registry or network access."""
+    """Build the plugin of 'plait docker swarm' in a new FOLDER, to install it by hand."""
     from plait.docker.driver.package import write_package
 
     write_package(folder, agent)
-    left = f"on every host: docker plugin create plait {folder} && docker plugin enable plait"
+    left = f"on every host: docker plugin create plait:swarm {folder} && docker plugin enable plait:swarm"
     session.send(detailed({"folder": str(folder), "leads to": str(agent), "to do": left}))
 
 

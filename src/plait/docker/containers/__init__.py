@@ -6,6 +6,5 @@ roster          containers until they are removed: their groups, addresses and s
 leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own
 placement       the guard that refuses an application's services of other hosts
-service_labels  labels of a swarm's services, for the hosts of their tasks
 refused         starts that have failed, and their repetition
 """

@@ -7,15 +7,16 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.docker.driver import swarm
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import interface_prefix
+from plait.docker.swarm.catalog import Catalogs
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import has_router_egress
+from plait.intent.services.service_spec import MAX_PORTS, parse_port
 from plait.model import checks, traefik
 from plait.model.checks import Invalid
 from plait.model.docker import GATEWAY_BRIDGE, DockerNetwork
@@ -43,8 +44,22 @@ def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Re
         id=container.id,
         settings=replace(member.settings, exposed=container.exposed_tcp_ports),
         readiness=readiness if container.state.running else None,
-        swarm_service=swarm.settings_of(container),
+        swarm_service=_swarm_service(container),
     )
+
+
+def _swarm_service(task: Inspected) -> ContainerSettings | None:
+    """Return a task's service; None for another container.
+
+    The service has all ports, but lists the exposed ones, for SRV records and `plait publish`.
+    """
+    if labels.SWARM_SERVICE not in task.labels:
+        return None
+    ports = []
+    for exposed in sorted(task.config.exposed_ports or ())[:MAX_PORTS]:
+        with suppress(Invalid):
+            ports.append(parse_port(exposed))
+    return ContainerSettings(service=task.labels[labels.SWARM_SERVICE], ports=tuple(ports))
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +71,7 @@ class Describer:
     endpoints: DockerEndpoints
     engine: DockerEngine
     reconciler: ContainerReconciler
+    catalogs: Catalogs
 
     async def describe(
         self, container: Inspected, members: Sequence[Member], losses: Collection[str]
@@ -88,7 +104,7 @@ class Describer:
                     self.site, docker.project, docker.network, docker.external
                 )
                 (routed if has_egress and not docker.has_docker_gateway else others).append(
-                    self._endpoint(container, joined, docker, port)
+                    self._endpoint(container, members[0], joined, docker, port)
                 )
                 if (label := self.networks.ignored_labels.get(docker.id)) is not None:
                     remedy = f"create the network with '--opt {label}=...' instead"
@@ -142,7 +158,12 @@ class Describer:
         return bool(ours) and not any(ours) and container.host_config.network_mode != "none"
 
     def _endpoint(
-        self, container: Inspected, joined: EndpointSettings, docker: DockerNetwork, port: Port
+        self,
+        container: Inspected,
+        member: Member,
+        joined: EndpointSettings,
+        docker: DockerNetwork,
+        port: Port,
     ) -> ContainerEndpoint:
         label = self.networks.mislabelled.get(docker.id)
         remedy = "create the network with '--opt plait.groups=...' instead"
@@ -151,13 +172,15 @@ class Describer:
             groups.update(*(known.options.groups for known in record.endpoints if known.port == port.id))
         # The port has these groups from its start. An operator may have taken it out of one since.
         groups.intersection_update(port.groups)
+        is_ready = member.readiness is Readiness.READY
+        of_service = self.catalogs.task_names(container.labels, docker.id) if is_ready else ()
         return ContainerEndpoint(
             port=port.id,
             project=docker.project,
             network=docker.network,
             engine_network=docker.id,
             engine_name=next(name for name, at in container.networks.items() if at is joined),
-            names=tuple(_dns_names(container, joined)),
+            names=tuple(_dns_names(container, joined, of_service)),
             options=ContainerSettings(groups=tuple(sorted(groups))),
             external=docker.external,
             unknown_filter=f"Docker keeps label {label!r} of its network to itself: {remedy}"
@@ -196,8 +219,10 @@ def _name_problems(container: Inspected, joined: EndpointSettings) -> Iterator[s
         yield Message(f"can't rely on the interface name {name!r}, because Docker numbers it", remedy)
 
 
-def _dns_names(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
+def _dns_names(container: Inspected, joined: EndpointSettings, of_service: Sequence[str]) -> Iterator[str]:
     """Yield the container's names in a network, without those that are no DNS names."""
-    for name in dict.fromkeys((container.name, *(joined.aliases or ()), *(joined.dns_names or ()))):
+    for name in dict.fromkeys(
+        (container.name, *(joined.aliases or ()), *(joined.dns_names or ()), *of_service)
+    ):
         with suppress(Invalid):
             yield checks.domain(name)

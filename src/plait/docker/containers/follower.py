@@ -11,6 +11,7 @@ request stays open, because another one would hang, too.
 """
 
 import asyncio
+from collections.abc import Collection
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
@@ -25,11 +26,12 @@ from plait.docker.containers.leftovers import Leftovers
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
-from plait.docker.containers.service_labels import SERVICE_ID, ServiceLabels
 from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.published import PublishedPorts
 from plait.docker.driver.starting import StartingContainers
+from plait.docker.swarm.catalog import SERVICE_ID
+from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Member, problem_of
@@ -76,7 +78,7 @@ class ContainerFollower:
         attachments: Attachments,
         networks: DockerNetworks,
         endpoints: DockerEndpoints,
-        service_labels: ServiceLabels,
+        swarm: SwarmNode,
         starting: StartingContainers,
         refused: RefusedStarts,
         published: PublishedPorts,
@@ -85,7 +87,7 @@ class ContainerFollower:
         self._site = site
         self._attachments = attachments
         self._networks = networks
-        self._service_labels = service_labels
+        self._swarm = swarm
         self._engine = site.docker_engine()
         self._refused = refused
         self._published = published
@@ -95,7 +97,7 @@ class ContainerFollower:
         self._reconciler = attachments.containers
         self._queue = attachments.containers.queue
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
-        self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler)
+        self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs)
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
         self.guard = PlacementGuard(site, self._engine, self._queue)
@@ -114,6 +116,7 @@ class ContainerFollower:
             for member in record.members[1:]
         }
         """They begin as recorded, or an owner that is inspected first would lose their labels."""
+        swarm.catalogs.watchers.append(self._inspect_tasks)
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
         site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -139,8 +142,11 @@ class ContainerFollower:
             try:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
+                        if event is not None and (event.scope == "swarm" or event.kind == "plugin"):
+                            self._swarm.survey_soon()
                         if event is None:
                             self._starting.has_started = True
+                            self._swarm.note_docker(answers=True)
                             await self._inspect_all()
                             self._site.engine.faults.clear(_ENGINE)
                             retry.succeeded()
@@ -148,8 +154,6 @@ class ContainerFollower:
                             self._on_event(changed, event)
                         elif (event.kind, event.action) == ("network", "create"):
                             self._networks.know(await self._engine.networks())
-                        elif event.kind == "service":
-                            self._service_labels.write_later()
                 log.info("Docker has ended, waiting for it")
             except (*TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
@@ -160,6 +164,7 @@ class ContainerFollower:
                 else:
                     await self._report_silence(error)
             self._starting.has_started = False
+            self._swarm.note_docker(answers=False)
             self._leftovers.abandon()
             self._networks.settle()
             self._signals.clear()  # Events are missed, so their containers may start again.
@@ -215,12 +220,17 @@ class ContainerFollower:
                 self._inspect_later(id)
 
     async def _follow_services(self) -> None:
-        """For ever: inspect all tasks again when labels of services have changed."""
+        """For ever: inspect all tasks again when a manager of an earlier version has written labels."""
         async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
             async for event in events:
                 if isinstance(event, Full | Changes):
                     for id in [id for id, task in self._running.items() if SERVICE_ID in task.labels]:
                         self._inspect_later(id)
+
+    def _inspect_tasks(self, services: Collection[str]) -> None:
+        for id, task in self._running.items():
+            if task.labels.get(SERVICE_ID) in services:
+                self._inspect_later(id)
 
     def _inspect_later(self, id: str) -> None:
         self._queue.add(id, self._inspect)
@@ -229,7 +239,6 @@ class ContainerFollower:
 
     async def _inspect_all(self) -> None:
         search = await self._leftovers.existing()
-        self._service_labels.write_later()
         self._networks.know(await self._engine.networks())
         listed = await self._engine.containers()
         self._titles = {container.id: container.name for container in listed}
@@ -327,9 +336,16 @@ class ContainerFollower:
         if container is None or container.owner is not None or not container.state.running:
             self._reconciler.forget(id)
             return []
-        if (of_service := await self._service_labels.of(container.labels)) is None:
-            # A new one is closed meanwhile; one that runs stays as it is.
-            reason = "no manager of its swarm could read its service's labels yet"
+        of_service = await self._swarm.catalogs.labels_of(container.labels)
+        if of_service is None and not any(
+            [await self._networks.find(at.network_id) for at in container.joined]
+        ):
+            of_service = {}
+        if of_service is None:
+            # A new one is closed meanwhile. One that runs stays as it is, because its service was removed.
+            if self._reconciler.record(id) is not None:
+                return []
+            reason = "no manager of its swarm could read its service's labels and store them yet"
             return [f"container {container.name!r} waits: {reason}"]
         member = member_of(container, of_service, self._readiness(container))
         sharing = [_Guest(id, member, (*container.labels, *of_service))]
@@ -369,7 +385,7 @@ class ContainerFollower:
         is_task = SERVICE_ID in container.labels
         if not addresses or (is_task and not container.state.running):
             return before if addresses else None  # A removed service's labels are gone before its tasks.
-        if (of_service := await self._service_labels.of(container.labels)) is None:
+        if (of_service := await self._swarm.catalogs.labels_of(container.labels)) is None:
             return before
         member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
         workload = labels.workload_of(container.labels, container.name)

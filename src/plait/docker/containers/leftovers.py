@@ -60,7 +60,7 @@ class Leftovers:
 
     def begin(self, search: Search, containers: Collection[str]) -> None:
         """Begin a search among the containers and networks that Docker has listed after `existing`."""
-        search.lost_networks = search.networks.keys() - self._networks.names.values()
+        search.lost_networks = search.networks.keys() - {*self._networks.names.values(), *self._networks.held}
         search.awaited, self.search = set(containers), search
         self._queue.add("", self._remove_unclaimed)
 

@@ -7,6 +7,5 @@ starting   the container that is starting
 endpoints  a container's endpoint is an attachment of this host
 routes     the routes that an endpoint gives its container
 published  `docker run -p`
-swarm      addresses that a swarm's managers give, and services at their virtual addresses
 package    the plugin for swarms
 """

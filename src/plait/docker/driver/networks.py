@@ -19,10 +19,12 @@ that the host reaches otherwise are not proposed, and `ProposedPrefixes` ends th
 none. Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNetworks.
 """
 
+import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from collections.abc import Set as AbstractSet
+from contextlib import nullcontext
 from functools import partial
 
 import msgspec
@@ -37,6 +39,7 @@ from plait.frontends.engines.options import NetworkOptions
 from plait.frontends.engines.provisioning import (
     ProvisionedNetwork,
     SubnetRequest,
+    beside_swarm,
     give_up,
     keep_in,
     propose_prefix,
@@ -49,7 +52,7 @@ from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.docker import DockerNetwork, DockerPool
+from plait.model.docker import DockerNetwork, DockerPool, is_swarm_id
 from plait.model.entities import Network, Subnet
 from plait.model.view.records import RoutedSubnet
 from plait.net.docker.networks import ListedNetwork
@@ -58,6 +61,8 @@ from plait.store.api import StoreUnavailable
 
 OF_SWARM = "swarm:"
 """Prefix of the ids of pools that a swarm's managers requested."""
+OF_TASKS = "tasks:"
+"""Prefix of the ids of pools whose network a node holds already. The swarm has chosen their addresses."""
 MOST_PROPOSED = 64
 """Limit of prefixes that Docker may hold at a time without a network."""
 
@@ -104,7 +109,7 @@ def id_of(prefix: str, taken: AbstractSet[str]) -> str:
 
 def prefix_of(id: str) -> str:
     """The prefix of a pool. Raises Invalid for what is no id of ours."""
-    return str(checks.prefix(id.removeprefix(OF_SWARM).partition("#")[0]))
+    return str(checks.prefix(id.removeprefix(OF_SWARM).removeprefix(OF_TASKS).partition("#")[0]))
 
 
 def refuse_range(sub_pool: str) -> None:
@@ -138,6 +143,9 @@ class DockerNetworks:
         self._own.writer.tidy = self._release_network
         self.adoptions = Adoptions(site.own.records)
         self.expected = ExpectedAddresses()
+        self.held: Collection[str] = ()
+        """The ids of a swarm's networks, which stay while Docker has no task in them."""
+        self._creating_for_swarm = asyncio.Lock()
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -219,6 +227,13 @@ class DockerNetworks:
         length = checks.prefix(prefix).prefixlen
         return GivenPool(id_of(prefix, taken), prefix, "" if gateway is None else f"{gateway}/{length}")
 
+    async def pool_for_tasks(self, wanted: PoolRequest) -> GivenPool:
+        """As `pool`, for the first task of a swarm's network on this host."""
+        held = (docker for docker in await self.all() if docker.id in self.held)
+        if any(pool.prefix == wanted.prefix for docker in held for pool in docker.pools):
+            return GivenPool(OF_TASKS + wanted.prefix, wanted.prefix, "")
+        return await self.pool(wanted)
+
     def _is_refused(self, subnet: Subnet) -> bool:
         """Whether Docker has refused a subnet's prefix, only because Plait itself routes it on this host."""
         is_routed = self._site.engine.view.get(RoutedSubnet, subnet.id) is not None
@@ -234,10 +249,14 @@ class DockerNetworks:
         A repeated call changes nothing. Raises IntentError, Invalid, StoreError; then what was
         made for it is gone again.
         """
-        if await self.find(request.network_id) is not None:
-            return
+        # Docker may create a swarm's network while the node begins to hold it.
+        async with self._creating_for_swarm if is_swarm_id(request.network_id) else nullcontext():
+            if await self.find(request.network_id) is None:
+                await self._create(request)
+
+    async def _create(self, request: NetworkRequest) -> None:
         for pool in request.pools:
-            _check_pool(pool)
+            _check_pool(pool, is_of_swarm=is_swarm_id(request.network_id))
         requested = options.read(request.driver_options)
         await self._own.stored()  # The removal of a former network of this name comes first.
         try:
@@ -273,6 +292,8 @@ class DockerNetworks:
                 listen=requested.listen,
                 has_docker_gateway=requested.has_docker_gateway,
             )
+            if docker.is_of_swarm and provided.is_new:
+                await _leave_reserve(intent, provided.subnets)
             self._young.add(docker.id)
             await write_docker(intent.store, docker)
 
@@ -317,7 +338,7 @@ class DockerNetworks:
 
         Raises StoreError.
         """
-        if await self.find(id) is not None:
+        if await self.find(id) is not None and id not in self.held:
             self._own.records.change({keys.docker(self._host, id): None})
             await self._own.stored()
 
@@ -363,9 +384,19 @@ def _with_pool(id: str, dockers: Iterable[DockerNetwork]) -> tuple[DockerNetwork
     return next(((docker, pool) for docker in dockers for pool in docker.pools if pool.id == id), None)
 
 
-def _check_pool(pool: Pool) -> None:
+async def _leave_reserve(intent: Intent, subnets: Iterable[Subnet]) -> None:
+    """Keep the addresses that Plait chooses, such as a proxy's, apart from those that a swarm assigns."""
+    for subnet in subnets:
+        if subnet.version == 4:
+            own = beside_swarm(subnet.prefix)
+            await intent.subnets.set(
+                subnet.id, pool=(addresses.text(subnet, own[0]), addresses.text(subnet, own[-1]))
+            )
+
+
+def _check_pool(pool: Pool, *, is_of_swarm: bool) -> None:
     """Raises Invalid for a pool that would not do on several hosts."""
-    if pool.address_space == DOCKERS_OWN:
+    if pool.address_space == DOCKERS_OWN and not is_of_swarm:
         raise Invalid(
             "every host's Docker would give the same addresses",
             "create the network with '--ipam-driver plait'",

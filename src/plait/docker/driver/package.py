@@ -24,15 +24,13 @@ while :; do sleep 86400 & wait; done
 
 
 def write_package(folder: Path, socket: Path) -> None:
-    """Make `folder`, for `docker plugin create plait FOLDER`; it links to `socket`. Raises Invalid."""
+    """Make `folder`, for `docker plugin create NAME FOLDER`; it links to `socket`. Raises Invalid."""
     root = folder / "rootfs"
     try:
         root.mkdir(parents=True)
-        for path, source in busybox().items():
+        for path, source in with_libraries("sh", "ln", "sleep").items():
             (root / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(source, root / path)
-        for command in ("sh", "ln", "sleep"):
-            (root / "bin" / command).symlink_to("busybox")
         (folder / "config.json").write_text(json.dumps(_configuration(socket), indent=4))
     except FileExistsError:
         raise Invalid(f"{folder} has something in it", "name a new folder") from None
@@ -40,17 +38,19 @@ def write_package(folder: Path, socket: Path) -> None:
         raise Invalid(f"{folder} can't be written: {error.strerror}") from None
 
 
-def busybox() -> dict[str, Path]:
-    """This machine's busybox and the libraries that it needs, by their places in a file system.
+def with_libraries(*names: str) -> dict[str, Path]:
+    """Return programs of this machine and their libraries, by their places in a file system.
 
-    Raises Invalid if there is none.
+    Raises Invalid if one is missing.
     """
-    program = shutil.which("busybox")
-    if program is None:
-        raise Invalid("busybox not found", "apt-get install busybox")
-    needed = programs.run("ldd", program).stdout
-    libraries = {library.lstrip("/"): Path(library).resolve() for library in _LIBRARY.findall(needed)}
-    return {"bin/busybox": Path(program), **libraries}
+    files = {}
+    for name in names:
+        if (program := shutil.which(name)) is None:
+            raise Invalid(f"{name} not found", f"apt-get install {name}")
+        files[f"bin/{name}"] = Path(program).resolve()
+        for library in _LIBRARY.findall(programs.run("ldd", program).stdout):
+            files[library.lstrip("/")] = Path(library).resolve()
+    return files
 
 
 def _configuration(socket: Path) -> dict[str, object]:
@@ -58,7 +58,7 @@ def _configuration(socket: Path) -> dict[str, object]:
     kinds = {OF_NETWORKS: "docker.networkdriver/1.0", OF_ADDRESSES: "docker.ipamdriver/1.0"}
     return {
         "description": "Networks of Plait, by its agent on this host",
-        "documentation": "docs/how-to/docker.md",
+        "documentation": "docs/how-to/swarm.md",
         "entrypoint": ["/bin/sh", "-c", _LEAD],
         "workdir": "/",
         "interface": {"types": list(kinds.values()), "socket": "plait.sock"},

@@ -24,10 +24,8 @@ from plait.docker.adoption.keeper import AdoptedNetworks
 from plait.docker.containers.follower import ContainerFollower
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
-from plait.docker.containers.service_labels import ServiceLabels
-from plait.docker.driver import swarm
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.networks import DockerNetworks, prefix_of
+from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
     FIXED,
     GATEWAY,
@@ -51,8 +49,8 @@ from plait.docker.driver.starting import (
     StartingContainers,
     other_networks,
 )
-from plait.docker.driver.swarm import SwarmPools, is_swarm_pool
 from plait.docker.legacy.successors import Successors
+from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import common_groups, read_member
@@ -87,6 +85,19 @@ def swarm_socket(config: Config) -> Path:
     return Path(config.socket).with_name("swarm.sock")
 
 
+def _is_of_leader(path: str, request: object) -> bool:
+    """Whether a swarm's allocator has made a request."""
+    if isinstance(request, PoolRequest):
+        return request.address_space == SWARM_SPACE
+    if isinstance(request, AddressRequest):
+        return request.pool_id.startswith(OF_SWARM)
+    return path == "/NetworkDriver.AllocateNetwork"
+
+
+def _pool_reply(pool: GivenPool) -> Reply:
+    return {"PoolID": pool.id, "Pool": pool.prefix, "Data": {GATEWAY: pool.gateway} if pool.gateway else {}}
+
+
 class DockerPlugin(Part):
     """Docker's driver for networks and their addresses, on this host."""
 
@@ -99,16 +110,14 @@ class DockerPlugin(Part):
         self._roster = Roster(site, self._reconciler.queue)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
-        self.swarm = SwarmPools(site.store)
-        self.service_labels = ServiceLabels(site, self._engine, self._reconciler.queue)
+        self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
-        self._reconciler.tasks = swarm.SwarmServices(self._engine, self.networks)
         self._containers = ContainerFollower(
             site,
             attachments,
             self.networks,
             self.endpoints,
-            self.service_labels,
+            self.swarm,
             self._starting,
             self._refused,
             self._published,
@@ -116,7 +125,7 @@ class DockerPlugin(Part):
         )
         self._remove_network = self.networks.remove
         if site.ask_docker is None:
-            self.subparts = [adopted := AdoptedNetworks(site, self.networks)]
+            self.subparts = [adopted := AdoptedNetworks(site, self.networks), self.swarm]
             guard, adopt = self._containers.guard, adopted.handlers()["adopt"]
             self._remove_network = Successors(
                 site, self.networks, guard, self._reconciler.queue, adopt
@@ -135,6 +144,10 @@ class DockerPlugin(Part):
             "/IpamDriver.ReleasePool": (PoolCall, self._release_pool),
             "/IpamDriver.RequestAddress": (AddressRequest, self._request_address),
             "/IpamDriver.ReleaseAddress": (PoolCall, self._release_address),
+        }
+        self._swarm_calls = {
+            **self._calls,
+            "/IpamDriver.RequestPool": (PoolRequest, self._request_swarm_pool),
         }
 
     def handlers(self) -> Mapping[str, Handler]:
@@ -172,17 +185,20 @@ class DockerPlugin(Part):
         """As `answer`, for the plugin that a swarm has: its networks are those of all hosts."""
         if path == "/NetworkDriver.GetCapabilities":
             return encoded({"Scope": "global", "ConnectivityScope": "global"})
-        return await self.answer(path, body)
+        return await self._answer(self._swarm_calls, path, body)
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """The reply to a call."""
+        return await self._answer(self._calls, path, body)
+
+    async def _answer(self, calls: Mapping[str, PluginCall], path: str, body: bytes) -> HttpResponse:
         if path in FIXED:
             return encoded(FIXED[path])
         began, request = monotonic(), None
         try:
-            if path not in self._calls:
+            if path not in calls:
                 raise Invalid(f"call {path!r} is unknown", "is this version of Docker newer than Plait?")
-            kind, call = self._calls[path]
+            kind, call = calls[path]
             reply = await call(request := decode(kind, path, body))
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
             reason = self._refuse(path, request, error)
@@ -192,11 +208,17 @@ class DockerPlugin(Part):
             log.exception("call failed, the agent goes on", call=path[1:])
             failure = RuntimeError("this failed inside Plait's agent: its log has the reason")
             reply = refusal(path, self._refuse(path, request, failure))
+        if _is_of_leader(path, request):
+            self.swarm.allocator.requests += 1
+            self.swarm.survey_soon()
         log.debug("answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
         return encoded(reply)
 
     def _refuse(self, path: str, request: EndpointRequest | None, error: Exception) -> str:
         """Return the reason of a refusal, and note it if it ends a container's start."""
+        if _is_of_leader(path, request):
+            self.swarm.allocator.refusal = str(error)
+            return str(error)
         if path not in _OF_STARTS:
             return str(error)
         network = self.networks.name_of(request.network_id) if request and path in _LATE else ""
@@ -207,8 +229,7 @@ class DockerPlugin(Part):
 
     async def _allocate_network(self, request: NetworkRequest) -> Reply:
         """Return the network's options: Docker passes them to every host."""
-        await swarm.check(self._site, request)
-        return {"Options": request.options or {}}
+        return {"Options": await self.swarm.allocator.network(request)}
 
     async def _create_network(self, request: NetworkRequest) -> Reply:
         if options.RESERVATION in request.driver_options:
@@ -229,35 +250,36 @@ class DockerPlugin(Part):
 
     async def _request_pool(self, request: PoolRequest) -> Reply:
         options.refuse_for_pool(request.options or {})
-        giving = self.swarm if request.address_space == SWARM_SPACE else self.networks
-        pool = await giving.pool(request)
-        data = {GATEWAY: pool.gateway} if pool.gateway else {}
-        return {"PoolID": pool.id, "Pool": pool.prefix, "Data": data}
+        giving = self.swarm.allocator if request.address_space == SWARM_SPACE else self.networks
+        return _pool_reply(await giving.pool(request))
+
+    async def _request_swarm_pool(self, request: PoolRequest) -> Reply:
+        if request.address_space == SWARM_SPACE:
+            return await self._request_pool(request)
+        return _pool_reply(await self.networks.pool_for_tasks(request))
 
     async def _release_pool(self, request: PoolCall) -> Reply:
-        pool = request.pool_id
-        if is_swarm_pool(pool):
-            await self.swarm.release_pool(pool)
-        else:
-            self.networks.release_pool(pool)
+        if not request.pool_id.startswith((OF_SWARM, OF_TASKS)):
+            self.networks.release_pool(request.pool_id)
         return NOTHING
 
     async def _request_address(self, request: AddressRequest) -> Reply:
-        if request.mac is not None:
+        if request.pool_id.startswith(OF_SWARM):
+            if not request.address and not request.is_for_gateway:
+                await self.swarm.store_labels()
+            return {"Address": await self.swarm.allocator.address(request)}
+        is_assigned = request.pool_id.startswith(OF_TASKS) and request.address
+        if request.mac is not None and not is_assigned:
             address = request.address or self.networks.expected.take(request.pool_id)
             return {"Address": await self.endpoints.reserve(request.pool_id, address, request.mac)}
-        if is_swarm_pool(request.pool_id) and not request.is_for_gateway:
-            if not request.address:  # Else the swarm repeats what it was given: its labels are in the store.
-                await self.service_labels.write_for_task()
-            return {"Address": await self.swarm.request(request.pool_id, request.address)}
-        # A gateway needs no reservation: the next call creates its network, and names it again.
+        # The address of a gateway or a task needs no reservation: the next call names it again.
         prefix = checks.prefix(prefix_of(request.pool_id))
-        gateway = request.address or default_gateway(prefix) or prefix.network_address
-        return {"Address": f"{gateway}/{prefix.prefixlen}"}
+        named = request.address or default_gateway(prefix) or prefix.network_address
+        return {"Address": f"{named}/{prefix.prefixlen}"}
 
     async def _release_address(self, request: PoolCall) -> Reply:
-        if is_swarm_pool(request.pool_id):
-            await self.swarm.release(request.pool_id, request.address)
+        if request.pool_id.startswith(OF_SWARM):
+            self.swarm.allocator.release(request.pool_id, request.address)
         else:
             await self.endpoints.release(request.pool_id, request.address)
         return NOTHING
@@ -347,7 +369,8 @@ class DockerPlugin(Part):
             return None if self._starting.has_started or facts().groups else set()
         candidates = []
         for listed in starting:
-            if (of_service := await self.service_labels.of(listed.labels or {})) is None:
+            await self.swarm.catalogs.await_service(listed.labels or {})
+            if (of_service := await self.swarm.catalogs.labels_of(listed.labels or {})) is None:
                 return None
             member = read_member(listed.name, listed.labels or {}, of_service)
             candidates.append((member, labels.workload_of(listed.labels or {}, listed.name)))

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from plait.docker.containers.service_labels import SERVICE_ID
+from plait.docker.swarm.catalog import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
 from plait.net.docker.containers import ListedContainer

@@ -6,7 +6,6 @@ need addresses and names that all hosts agree on, so they wait for the store.
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -29,18 +28,6 @@ from plait.model.messages import Message
 from plait.model.services import Backend, Declaration, Readiness, Service
 from plait.store import keys
 from plait.store.api import Store
-
-
-class TaskServices(Protocol):
-    """The services of a swarm's tasks, whose addresses the swarm assigns."""
-
-    async def labelled(
-        self, intent: Intent, endpoint: ContainerEndpoint, port: Port, settings: ContainerSettings
-    ) -> Service:
-        """As `serving.service_for`."""
-
-    async def virtual(self, intent: Intent, endpoint: ContainerEndpoint, task: Member) -> Service | None:
-        """Return the service at the task's virtual address; None while there is none."""
 
 
 class Refusals(dict[str, IntentError | Invalid]):
@@ -72,10 +59,10 @@ def declared_backends(site: Site, plan: ContainerPlan) -> dict[str, Backend]:
     return {key: backend for key, backend in by_key.items() if backend and backend.declared}
 
 
-async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
+async def join_known_services(site: Site, owner: Member, plan: ContainerPlan) -> list[str]:
     """Give the replica a container's backends, and return the names of the services that it lacks."""
     before = declared_backends(site, plan)
-    wanted: dict[str, Backend] = {}
+    wanted = await _virtual_backends(site, owner, plan)
     unknown = []
     for asked in plan.backends:
         for settings, endpoints in _services_to_join(asked):
@@ -93,6 +80,29 @@ async def join_known_services(site: Site, plan: ContainerPlan) -> list[str]:
     }
     site.own.records.change({**dict.fromkeys(before.keys() - wanted.keys()), **differing})
     return unknown
+
+
+async def _virtual_backends(site: Site, task: Member, plan: ContainerPlan) -> dict[str, Backend]:
+    """Return a task's backends at the virtual addresses of its swarm's service, by their keys."""
+    if task.swarm_service is None or any(port.is_closed for port in plan.ports):
+        return {}
+    declared = Declaration(ports=task.swarm_service.ports, readiness=task.readiness or Readiness.UNREADY)
+    by_key = {}
+    for endpoint in (port.endpoint for port in plan.ports):
+        with suppress(IntentError, Invalid):
+            service = await _virtual_service(site.own.intent(endpoint.project), task.swarm_service, endpoint)
+            if service is not None:
+                backend = backend_spec.at_port(service, port_of(site, endpoint), 0)
+                by_key[keys.backend(service.id, backend.key)] = replace(backend, declared=declared)
+    return by_key
+
+
+async def _virtual_service(
+    intent: Intent, of_swarm: ContainerSettings, endpoint: ContainerEndpoint
+) -> Service | None:
+    """Return the service that a manager has created for a swarm's service, if any. Raises NotFound."""
+    network = await intent.networks.get(endpoint.network)
+    return await serving.find(intent, serving.virtual_name(of_swarm.service or "", network.name))
 
 
 def service_names(member: Member) -> set[str]:
@@ -136,16 +146,15 @@ async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint,
 class StoredBackends:
     """One attempt to give the store a container's backends, with their services and features."""
 
-    def __init__(self, site: Site, store: Store, tasks: TaskServices | None) -> None:
+    def __init__(self, site: Site, store: Store) -> None:
         self.refusals = Refusals()
         self.joined: dict[tuple[str, str], str] = {}
         """The id of the port by the ids of a member and of its service."""
         self._site = site
         self._store = store
-        self._tasks = tasks
 
     async def write(self, owner: Member, plan: ContainerPlan) -> Refusals:
-        """Raises StoreError, and what `tasks` raises."""
+        """Raises StoreError."""
         for asked in plan.backends:
             for endpoint in asked.endpoints if asked.settings.service is not None else ():
                 published = asked.settings.published if endpoint == asked.endpoints[0] else ()
@@ -191,16 +200,16 @@ class StoredBackends:
         self, member: Member, endpoint: ContainerEndpoint, settings: ContainerSettings
     ) -> Service:
         port = port_of(self._site, endpoint)
-        if member.swarm_service is not None and self._tasks is not None:
-            service = await self._tasks.labelled(self._intent(port.project), endpoint, port, settings)
+        if member.swarm_service is not None:
+            service = await serving.service_for_task(self._intent(port.project), port, settings)
         else:
             service = await serving.service_for(self._intent(port.project), port, settings)
         await self._add_backend(member, endpoint, service, settings)
         return service
 
     async def _join_virtual(self, task: Member, endpoint: ContainerEndpoint) -> None:
-        if task.swarm_service is not None and self._tasks is not None:
-            service = await self._tasks.virtual(self._intent(endpoint.project), endpoint, task)
+        if task.swarm_service is not None:
+            service = await _virtual_service(self._intent(endpoint.project), task.swarm_service, endpoint)
             if service is not None:
                 await self._add_backend(task, endpoint, service, task.swarm_service)
 

@@ -396,6 +396,13 @@ async def _has_own_router(intent: Intent, network: Network) -> bool:
     return any(router.name == egress.own_router(network) for router in routers)
 
 
+def beside_swarm(prefix: str) -> range:
+    """Return the numbers of the addresses that a swarm leaves to Plait: the last eighth of its subnet."""
+    subnet = checks.prefix(prefix)
+    broadcast = int(subnet.broadcast_address)
+    return range(broadcast + 1 - max(2, subnet.num_addresses // 8), broadcast)
+
+
 async def propose_prefix(
     version: int,
     taken: AbstractSet[str],

@@ -9,7 +9,7 @@ its cause may end without any event. A problem of the plan changes only with the
 """
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.engines import backends, labels, serving
-from plait.frontends.engines.backends import Refusals, StoredBackends, TaskServices, port_of
+from plait.frontends.engines.backends import Refusals, StoredBackends, port_of
 from plait.frontends.engines.containers import (
     Container,
     ContainerPlan,
@@ -36,14 +36,16 @@ from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.entities import AddressPair, Port
+from plait.model.entities import AddressPair, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, Group
+from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import StoreError
 
 _NOTES = "container"
 _MIXED = "foreign networks of"
+_INGRESS = "ingress"
 _CAUSES = (keys.GROUPS, keys.NETWORKS, keys.ROUTERS, keys.DOCKER)
 """A change below these prefixes may end a container's problem."""
 
@@ -63,10 +65,9 @@ class _Tracked:
 
 
 class ContainerReconciler(Part):
-    """The containers of this host. Docker's plugin sets `tasks`, and adds its own steps to `queue`."""
+    """The containers of this host. Docker's plugin adds its own steps to `queue`."""
 
     def __init__(self, site: Site) -> None:
-        self.tasks: TaskServices | None = None
         self.queue = WorkQueue(site.engine.faults)
         self.services = serving.ServiceReconciler(site, self.queue)
         self._site = site
@@ -156,6 +157,8 @@ class ContainerReconciler(Part):
             for port in ports
             if port.groups and port.foreign_networks
         ]
+        if faults and container.members[0].swarm_service and container.foreign_networks == (_INGRESS,):
+            faults = [fault_kinds.INGRESS_UNFILTERED(service=container.workload)]
         self._site.engine.faults.set(f"{_MIXED} {container.id}", *faults[:1])
 
     # -- the replica
@@ -200,8 +203,7 @@ class ContainerReconciler(Part):
                     self._own.intent(at.project), at, port.published, port.endpoint.external
                 )
         tracked.plan, tracked.refusals[self._apply] = wanted, refusals
-        if owner.swarm_service is None:
-            tracked.unknown = await backends.join_known_services(self._site, wanted)
+        tracked.unknown = await backends.join_known_services(self._site, owner, wanted)
         self._report(container, self._apply, [*wanted.problems, *problems, *refusals])
         self.queue.add(id, self._share)
         return not problems and not refusals
@@ -296,7 +298,7 @@ class ContainerReconciler(Part):
         try:
             if wanted.backends or owner.swarm_service or self._records.pending_backends(ports):
                 refusals = await self._site.store_backends(
-                    ports, lambda store: StoredBackends(self._site, store, self.tasks).write(owner, wanted)
+                    ports, lambda store: StoredBackends(self._site, store).write(owner, wanted)
                 )
             for endpoint in container.endpoints:
                 asked = (endpoint.options, *(member.settings for member in container.members))
@@ -344,6 +346,7 @@ class ContainerReconciler(Part):
                         mixed.add(id)
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
+                    ports.update(self._task_ports(records.find(Service, key)))
                 case ["group", id, "info"] if (group := records.find(Group, key)) is not None:
                     named = (t for t in self._tracked.values() if t.container.workload in group.containers)
                     ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
@@ -352,6 +355,16 @@ class ContainerReconciler(Part):
                 self._warn_if_partly_filtered(container)
             if any(endpoint.port in ports for endpoint in container.endpoints):
                 self.queue.add(id, self._apply)
+
+    def _task_ports(self, service: Service | None) -> Iterator[str]:
+        """Yield the ports of the tasks behind a swarm's service, which may have started before it."""
+        network = service and self._records.find(Network, keys.network(service.network))
+        if service is None or network is None or not service.has_all_ports:
+            return
+        for container in self.containers.values():
+            of_swarm = container.members[0].swarm_service
+            if of_swarm and serving.virtual_name(of_swarm.service or "", network.name) == service.name:
+                yield from (endpoint.port for endpoint in container.endpoints)
 
     def _is_closed(self, port: Port) -> bool:
         closed = self._records.items.get(keys.name(Group.kind, port.project, CLOSED))

@@ -27,7 +27,7 @@ from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
 from plait.intent.services.declarations import is_declared, publication_name
 from plait.intent.services.service_spec import ServiceSpec
-from plait.model import fault_kinds
+from plait.model import addresses, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.host_uplink import EVERY_ADDRESS
@@ -87,6 +87,27 @@ async def service_for(intent: Intent, port: Port, settings: ContainerSettings) -
         if (service := await find_service(intent, port, name)) is None:
             raise
         return service
+
+
+async def service_for_task(intent: Intent, port: Port, settings: ContainerSettings) -> Service:
+    """As `service_for`. A new service gets the highest free address, because a swarm begins at the lowest."""
+    if (service := await find_service(intent, port, settings.service or "")) is not None:
+        return service
+    subnet = await intent.subnets.get(port.addresses[0].subnet)
+    claims, pool = (
+        (await intent.store.snapshot(keys.address.prefix(subnet.id))).items,
+        addresses.space(subnet),
+    )
+    for number in range(pool.last, pool.first - 1, -1):
+        address = addresses.text(subnet, number)
+        if number in pool and keys.address(subnet.id, address) not in claims:
+            return await service_for(intent, port, replace(settings, addresses=(address,)))
+    return await service_for(intent, port, settings)
+
+
+def virtual_name(service: str, network: str) -> str:
+    """Return the name in Plait of a swarm's service, which is one for each of its networks: NAME.NETWORK."""
+    return shortened(f"{service}.{network}")
 
 
 async def serve(

@@ -3,7 +3,8 @@
 engine      the requests
 containers  a container, as it is inspected and as it is listed
 networks    a network
-objects     the other answers: the installation, images, a swarm's services, events
+swarm       a swarm's nodes, services and tasks; plugins
+objects     the other answers: the installation, images, events
 activation  Docker's socket, which is not used while a connection would start Docker
 selection   the rule for which Docker a command uses
 

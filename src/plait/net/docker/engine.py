@@ -13,17 +13,19 @@ from plait.model.docker import DRIVER, NetworkDefinition
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
-from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, ListedService, Swarm
+from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation
+from plait.net.docker.swarm import ListedNode, ListedPlugin, ListedService, ListedTask, SwarmObject
 from plait.net.unix_http import HttpError, whole
 
 T = TypeVar("T")
 TROUBLE = (OSError, HttpError, msgspec.DecodeError)
 TIMEOUT_S = 90.0
-_EVENTS = quote('{"type":["container","network","service"]}')
+_EVENTS = quote('{"type":["container","network","service","node","plugin"]}')
+_ALL_TASKS = quote('{"runtime":["container","attachment",""]}')
 _NETWORK_EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
 _MAX_EVENT_BYTES = 1 << 20
 _AT_ONCE = 64
-_FORBIDDEN, _NOT_FOUND, _NO_MANAGER = 403, 404, 503
+_FORBIDDEN, _NOT_FOUND, _CONFLICT, _NO_MANAGER = 403, 404, 409, 503
 
 
 class Transport(Protocol):
@@ -178,18 +180,54 @@ class DockerEngine:
     async def swarm(self) -> str | None:
         """The id of the swarm that this host manages; None if it manages none."""
         with _ignoring(_NO_MANAGER):
-            return (await self._get("/swarm", Swarm)).id
+            return (await self._get("/swarm", SwarmObject)).id
         return None
 
     async def services(self) -> list[ListedService]:
         """All services of the swarm that this host manages."""
         return await self._get("/services", list[ListedService])
 
-    async def virtual_address(self, network: str, service: str) -> str | None:
-        """The address of a swarm's service in a network, "" if it has none; None: no task is known yet."""
-        members = await self._get(f"{_path_of(network)}?verbose=true", NetworkMembers)
-        known = (members.services or {}).get(service)
-        return None if known is None else known.address
+    async def nodes(self) -> list[ListedNode]:
+        return await self._get("/nodes", list[ListedNode])
+
+    async def tasks(self) -> list[ListedTask]:
+        """All tasks of the swarm, and the places of other containers in its networks."""
+        return await self._get(f"/tasks?filters={_ALL_TASKS}", list[ListedTask])
+
+    async def create_idle_service(self, name: str) -> None:
+        """Create a service without tasks, unless there is one of that name."""
+        template, mode = {"ContainerSpec": {"Image": "none"}}, {"Replicated": {"Replicas": 0}}
+        with _ignoring(_CONFLICT):
+            await self._request(
+                "POST", "/services/create", {"Name": name, "TaskTemplate": template, "Mode": mode}
+            )
+
+    async def remove_service(self, name: str) -> None:
+        with _ignoring(_NOT_FOUND):
+            await self._request("DELETE", f"/services/{quote(name)}")
+
+    # -- managed plugins
+
+    async def plugins(self) -> list[ListedPlugin]:
+        with _ignoring(_NOT_FOUND):
+            return await self._get("/plugins", list[ListedPlugin])
+        return []
+
+    async def create_plugin(self, name: str, archive: bytes) -> None:
+        """`archive`: a tar with config.json and rootfs."""
+        await self._request("POST", f"/plugins/create?name={quote(name)}", msgspec.Raw(archive))
+
+    async def enable_plugin(self, name: str) -> None:
+        """Docker then waits as long for an answer as after `docker plugin enable`."""
+        await self._request("POST", f"/plugins/{quote(name)}/enable?timeout=30")
+
+    async def disable_plugin(self, name: str) -> None:
+        """Disable a plugin, even if it is in use."""
+        await self._request("POST", f"/plugins/{quote(name)}/disable?force=true")
+
+    async def remove_plugin(self, name: str) -> None:
+        with _ignoring(_NOT_FOUND):
+            await self._request("DELETE", f"/plugins/{quote(name)}?force=true")
 
     # -- events
 

@@ -85,19 +85,14 @@ class ListedNetwork(EngineObject, frozen=True, kw_only=True):
         return PresentNetwork(self.id, definition, self.ipam.driver or "default", self.scope == "local")
 
 
-class _Service(EngineObject, frozen=True, kw_only=True):
-    address: str = msgspec.field(name="VIP", default="")
-
-
 class _Endpoint(EngineObject, frozen=True, kw_only=True):
     name: str
     endpoint_id: str = msgspec.field(name="EndpointID")
 
 
 class NetworkMembers(EngineObject, frozen=True, kw_only=True):
-    """A swarm's `services` by name, and the endpoints by the ids of their `containers`."""
+    """The endpoints by the ids of their `containers`."""
 
-    services: dict[str, _Service] | None = None
     containers: dict[str, _Endpoint] | None = None
 
 

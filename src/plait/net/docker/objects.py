@@ -1,4 +1,4 @@
-"""Docker's answers about itself, its images, its swarm and its events."""
+"""Docker's answers about itself, its images and its events."""
 
 import msgspec
 
@@ -15,7 +15,9 @@ class _AddressRange(EngineObject, frozen=True, kw_only=True):
 
 
 class _SwarmNode(EngineObject, frozen=True, kw_only=True):
+    id: str = msgspec.field(name="NodeID", default="")
     local_node_state: str = "inactive"
+    control_available: bool = False
 
 
 class Installation(EngineObject, frozen=True, kw_only=True):
@@ -50,36 +52,18 @@ class Image(EngineObject, frozen=True, kw_only=True):
         return list(self.config.exposed_ports or ()) if self.config else []
 
 
-class _ServiceSpec(EngineObject, frozen=True, kw_only=True):
-    labels: dict[str, str] | None = None
-
-
-class ListedService(msgspec.Struct, frozen=True, kw_only=True):
-    """A swarm's service as its managers show it."""
-
-    id: str = msgspec.field(name="ID")
-    spec: _ServiceSpec = msgspec.field(name="Spec")
-
-    @property
-    def labels(self) -> dict[str, str]:
-        return self.spec.labels or {}
-
-
-class Swarm(msgspec.Struct, frozen=True, kw_only=True):
-    id: str = msgspec.field(name="ID")
-
-
 class EventActor(msgspec.Struct, frozen=True, kw_only=True):
     id: str = msgspec.field(name="ID", default="")
     attributes: dict[str, str] = msgspec.field(name="Attributes", default_factory=dict)
 
 
 class DockerEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that happened to a container, a network or, at managers, to a swarm's service."""
+    """Something that happened to a container, a network, a plugin or, at managers, in the `scope` swarm."""
 
     kind: str = msgspec.field(name="Type", default="")
     action: str = msgspec.field(name="Action", default="")
     actor: EventActor = msgspec.field(name="Actor", default_factory=EventActor)
+    scope: str = ""
 
     @property
     def signal(self) -> int | None:

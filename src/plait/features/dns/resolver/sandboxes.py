@@ -56,7 +56,10 @@ class SandboxScope(Scope):
             return FoundName((), records, origin=self._zone) if is_ours else ForeignName()
         if (address := address_of(name)) is not None:
             for suffix, joined in self._joined:
-                if names := self._index.table(joined.id).names_of(address):
+                names = self._index.table(joined.id).names_of(address)
+                if joined.is_of_swarm and not names:  # Its name is the same on all hosts.
+                    names = self._index.table(joined.network).names_of(address)
+                if names:
                     return FoundName(name[-2:], NOTHING, ((*names[0], *suffix),))
         found = super().find(name)
         is_empty = isinstance(found, FoundName) and not found.zone and found.node in (None, NOTHING)

@@ -1,0 +1,158 @@
+"""The pools and addresses that a swarm's leader requests. None of its requests needs the store.
+
+Only the leader allocates, and a new leader first repeats all that the swarm has. So the swarm's log is the
+record, and each manager keeps a copy on its disk. Source: swarmkit, manager/allocator/network.go.
+
+Rule 1: a request that names its address is granted.
+Rule 2: the swarm's reserve is a subnet without its last eighth, which is for Plait's own ports and services.
+Rule 3: addresses are given in turn, because clients may remember a released one.
+Rule 4: the copy follows the swarm, because another leader allocates, too, and Docker never repeats a release.
+"""
+
+import random
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+from itertools import chain
+from time import monotonic
+
+from plait.agent.frontend import Site
+from plait.docker.driver.networks import OF_SWARM, GivenPool, prefix_of, refuse_range
+from plait.docker.driver.protocol import AddressRequest, NetworkRequest, PoolRequest
+from plait.frontends.engines import options
+from plait.frontends.engines.provisioning import beside_swarm, propose_prefix
+from plait.intent import Full, IntentError, NotFound
+from plait.model import addresses, checks
+from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
+from plait.model.mesh import Encryption
+from plait.store import keys
+from plait.store.api import StoreError
+
+LISTED_WITHIN_S = 120.0
+"""The swarm lists an address so long after its request at the latest: it gives up a commit much earlier."""
+_NOTES = "swarm pool"
+_ENCRYPTED = "encrypted"
+"""An option of Docker's overlay, whose value does not count."""
+
+
+class SwarmAllocator:
+    """`refusal`: the reason of the last refused request. `requests` counts them all."""
+
+    def __init__(self, site: Site) -> None:
+        self.refusal = ""
+        self.requests = 0
+        self._site = site
+        self._records = site.own.records
+        self._chance = random.Random()
+        noted = self._records.notes(_NOTES, list[str])
+        self._given = {prefix: dict.fromkeys(given, monotonic()) for prefix, given in noted.items()}
+        """By prefix, the time at which each address was last requested or listed."""
+        self._last: dict[str, int] = {}
+
+    async def pool(self, wanted: PoolRequest) -> GivenPool:
+        """Return the requested prefix, or one that no other network has. Raises Invalid, OSError."""
+        site = self._site
+        taken = {*self._given, *(pool.prefix for docker in self._dockers() for pool in docker.pools)}
+        if wanted.prefix:
+            prefix = str(checks.prefix(wanted.prefix))
+        else:
+            version = 6 if wanted.v6 else 4
+            prefix = await propose_prefix(
+                version, taken, self._chance, site.links, site.engine.view, length=wanted.length
+            )
+        # A new leader requests the pools of existing networks again, and those must keep working.
+        if prefix not in taken:
+            refuse_range(wanted.sub_pool)
+            options.read(wanted.options or {})
+        return GivenPool(OF_SWARM + prefix, prefix, "")
+
+    async def network(self, request: NetworkRequest) -> dict[str, str]:
+        """Return a network's options for its nodes. Raises IntentError, Invalid if they would refuse it."""
+        given = request.options or {}
+        passed = {name: value for name, value in given.items() if name != _ENCRYPTED}
+        if any(docker.id == request.network_id for docker in self._dockers()):
+            return passed
+        if _ENCRYPTED in given and self._site.config.encryption is Encryption.OFF:
+            raise Invalid(
+                f"option {_ENCRYPTED} needs an encrypted cluster",
+                "see docs/how-to/encryption.md, or leave it out",
+            )
+        requested, there = options.read(passed), []
+        if (name := requested.network) is not None:
+            with suppress(NotFound, StoreError):  # Each node checks this again.
+                subnets = await self._site.transact(
+                    requested.project, lambda intent: intent.subnets.list(name)
+                )
+                there = [subnet.prefix for subnet in subnets]
+        for pool in request.pools:
+            if there and pool.pool not in there:
+                raise IntentError(
+                    f"network {name!r} has the subnet {', '.join(there)}, not {pool.pool}",
+                    "give that by --subnet",
+                )
+        return passed
+
+    async def address(self, request: AddressRequest) -> str:
+        """Return the requested address or a free one, with its prefix length. Raises Full, Invalid."""
+        prefix = prefix_of(request.pool_id)
+        subnet = checks.prefix(prefix)
+        if request.address:
+            address = str(checks.ip(request.address))
+        elif request.is_for_gateway:
+            address = addresses.default_gateway(subnet) or str(subnet.network_address)
+        else:
+            address = await self._free_address(prefix)
+        self._save(prefix, {**self._given.get(prefix, {}), address: monotonic()})
+        return f"{address}/{subnet.prefixlen}"
+
+    def release(self, pool: str, address: str) -> None:
+        """Free an address. A pool ends with its last one. Raises Invalid."""
+        prefix = prefix_of(pool)
+        self._save(
+            prefix, {other: at for other, at in self._given.get(prefix, {}).items() if other != address}
+        )
+
+    def follow(self, listed: Mapping[str, Collection[str]], listed_at: float) -> None:
+        """Take over the addresses by prefix that the swarm had at a monotonic time."""
+        for prefix in {*self._given, *listed}:
+            given = self._given.get(prefix, {})
+            recent = {address: at for address, at in given.items() if listed_at - at < LISTED_WITHIN_S}
+            self._save(prefix, recent | dict.fromkeys(listed.get(prefix, ()), listed_at))
+
+    async def _free_address(self, prefix: str) -> str:
+        subnets = {
+            pool.subnet: docker.network
+            for docker in self._dockers()
+            for pool in docker.pools
+            if pool.prefix == prefix
+        }
+        view = self._site.engine.view
+        for address in self._candidates(prefix):
+            if address in self._given.get(prefix, ()) or any(
+                view.endpoint_at(id, address) for id in subnets.values()
+            ):
+                continue
+            is_claimed = await self._site.own.is_claimed([keys.address(id, address) for id in subnets])
+            if not is_claimed and address not in self._given.get(prefix, ()):
+                self._last[prefix] = addresses.number(address)
+                return address
+        raise Full(f"pool {prefix} is full", "create the network with a larger --subnet")
+
+    def _candidates(self, prefix: str) -> Iterator[str]:
+        """Yield the reserve from the last given address on, and then Plait's part."""
+        subnet, of_plait = checks.prefix(prefix), beside_swarm(prefix)
+        reserve = range(int(subnet.network_address) + 2, of_plait.start)  # The usual gateway comes first.
+        highest = max(map(addresses.number, self._given.get(prefix, ())), default=0)
+        turn = max(0, self._last.get(prefix, highest) + 1 - reserve.start)
+        return (str(ip_address(number)) for number in chain(reserve[turn:], reserve[:turn], of_plait))
+
+    def _dockers(self) -> list[DockerNetwork]:
+        return self._records.find_all(DockerNetwork, keys.docker.prefix(self._records.host))
+
+    def _save(self, prefix: str, given: dict[str, float]) -> None:
+        self._given[prefix] = given
+        if not given:
+            del self._given[prefix]
+            self._last.pop(prefix, None)
+        self._records.note(_NOTES, prefix, sorted(given) or None)

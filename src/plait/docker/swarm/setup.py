@@ -1,0 +1,48 @@
+"""Installs and removes the managed plugin, without which a swarm accepts no driver."""
+
+import io
+import socket
+import tarfile
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from plait.docker.driver.package import write_package
+from plait.model.checks import Invalid
+from plait.net.docker.engine import DockerEngine
+
+PLUGIN = "plait:swarm"
+"""Docker would take a plugin `plait:latest` for the driver `plait`, which the host's other networks have."""
+
+
+async def install(engine: DockerEngine, agent: Path) -> None:
+    """Give Docker the enabled plugin for the agent's socket. Raises Invalid, and as `DockerEngine`."""
+    is_enabled = {plugin.name: plugin.enabled for plugin in await engine.plugins()}
+    with socket.socket(socket.AF_UNIX) as probe:
+        if probe.connect_ex(str(agent)):
+            raise Invalid(
+                f"no agent answers at {agent}", "run this as root, after 'plait cluster init' or 'join'"
+            )
+    if PLUGIN not in is_enabled:
+        await engine.create_plugin(PLUGIN, _archive(agent))
+    if not is_enabled.get(PLUGIN):
+        await engine.enable_plugin(PLUGIN)
+
+
+async def remove(engine: DockerEngine) -> None:
+    """Remove the plugin, if Docker has it. Raises Invalid while it is in use, and as `DockerEngine`."""
+    for network in await engine.networks():
+        if PLUGIN in (network.driver, network.ipam.driver):
+            raise Invalid(
+                f"network {network.name!r} uses the plugin {PLUGIN}",
+                f"move its services to an overlay, and run 'docker network rm {network.name}' on a manager",
+            )
+    await engine.remove_plugin(PLUGIN)
+
+
+def _archive(agent: Path) -> bytes:
+    archive = io.BytesIO()
+    with TemporaryDirectory() as folder, tarfile.open(fileobj=archive, mode="w") as tar:
+        write_package(Path(folder), agent)
+        for path in sorted(Path(folder).iterdir()):
+            tar.add(path, path.name)
+    return archive.getvalue()

@@ -1,0 +1,102 @@
+"""The pools and addresses that a swarm's leader gets, and the ports that its tasks get."""
+
+from time import monotonic
+
+import pytest
+from tests.unit.docker.swarm.swarms import NETWORK, PREFIX, Node, Swarm
+
+from plait.docker.driver.plugin import DockerPlugin
+from plait.docker.driver.protocol import SWARM_SPACE
+from plait.docker.swarm.allocator import LISTED_WITHIN_S
+from plait.intent import Intent, PortSpec, Taken
+from plait.model.entities import Port
+
+SMALL = "swarm:10.9.0.0/28"
+
+
+async def test_a_leader_gets_its_pool_its_network_and_addresses_without_the_store(leader: Node) -> None:
+    await leader.follow()
+    leader.lose_store()
+    pool = await leader.call("IpamDriver.RequestPool", AddressSpace=SWARM_SPACE, Pool=PREFIX)
+    network = {"NetworkID": "m" * 25, "Options": {"plait.network": "unknown"}}
+    assert await leader.call("NetworkDriver.AllocateNetwork", **network) == {"Options": network["Options"]}
+    assert await leader.request("10.0.0.7", pool["PoolID"]) == "10.0.0.7"
+    assert await leader.request("", pool["PoolID"]) == "10.0.0.8"
+
+
+async def test_addresses_are_given_in_turn_and_once_also_by_a_restarted_agent(leader: Node) -> None:
+    given = [await leader.request(pool=SMALL) for _ in range(3)]
+    await leader.call("IpamDriver.ReleaseAddress", PoolID=SMALL, Address=given[0])
+    leader.plugin = DockerPlugin(leader.site, leader.attachments)
+    later = [await leader.request(pool=SMALL) for _ in range(11)]
+    assert later == [f"10.9.0.{number}" for number in (*range(5, 14), 2, 14)]
+    assert (
+        await leader.request(pool=SMALL)
+        == "pool 10.9.0.0/28 is full: create the network with a larger --subnet"
+    )
+
+
+async def test_no_address_of_a_listed_task_or_of_another_port_is_given(leader: Node, swarm: Swarm) -> None:
+    assert await leader.request() == "10.0.0.2"
+    swarm.add_task("web", "running", "10.0.0.3")
+    swarm.add_task("web", "failed", "10.0.0.5")
+    await leader.follow()
+    await Intent(swarm.store).ports.create(PortSpec(network="back", addresses=("10.0.0.4",)))
+    assert await leader.request() == "10.0.0.5"
+
+
+async def test_an_address_whose_release_was_lost_becomes_free(leader: Node) -> None:
+    tiny = "swarm:10.9.0.0/30"
+    assert await leader.request(pool=tiny) == "10.9.0.2"
+    await leader.follow(monotonic())
+    assert "is full" in await leader.request(pool=tiny), "the swarm may not have committed it yet"
+    await leader.follow(monotonic() + LISTED_WITHIN_S)
+    assert await leader.request(pool=tiny) == "10.9.0.2"
+
+
+async def test_plait_chooses_its_own_addresses_outside_the_reserve(leader: Node, swarm: Swarm) -> None:
+    await leader.follow()
+    assert (await Intent(swarm.store).ports.create(PortSpec(network="back"))).ips == ("10.0.0.224",)
+
+
+@pytest.mark.parametrize("unread", [{"SubPool": "10.0.0.0/26"}, {"Options": {"plait.netwrk": "web"}}])
+async def test_an_option_without_effect_is_refused_unless_the_pool_is_in_use(leader: Node, unread) -> None:
+    request = {"AddressSpace": SWARM_SPACE, "Pool": PREFIX, **unread}
+    assert "Error" in await leader.call("IpamDriver.RequestPool", **request)
+    await leader.request()
+    assert "Error" not in await leader.call("IpamDriver.RequestPool", **request)
+
+
+async def test_an_encrypted_network_is_refused_in_a_plain_cluster(leader: Node) -> None:
+    reply = await leader.call("NetworkDriver.AllocateNetwork", NetworkID=NETWORK, Options={"encrypted": ""})
+    assert "needs an encrypted cluster" in reply["Err"]
+
+
+@pytest.mark.parametrize("owner", ["web.1." + "t" * 25, "vm"])
+async def test_a_task_gets_a_claimed_address_only_while_the_store_cannot_say_so(
+    leader: Node, worker: Node, swarm: Swarm, owner: str
+) -> None:
+    await leader.follow()
+    await worker.follow()
+    intent, own = Intent(swarm.store), worker.site.own
+    await intent.hosts.create("h2")
+    ended = await intent.ports.create(PortSpec(aliases=(owner,), network="back", addresses=("10.0.0.4",)))
+
+    async def start() -> Port:
+        spec = PortSpec(network=ended.network, addresses=ended.ips, host="h2", device="task")
+        return await worker.site.create_port("default", spec, is_owned=True)
+
+    with pytest.raises(Taken):
+        await start()
+    worker.lose_store()
+    task = await start()
+    own.replica._set_outage("")
+    await own.write()
+    if owner == "vm":
+        assert task.id in own.lost
+        return
+    assert own.records.port(task.id), "the other port's host may not have written its end yet"
+    assert "address 10.0.0.4" in worker.problems
+    await intent.ports.delete(ended.id)
+    await own.write()
+    assert (await intent.ports.get(task.id)).ips == ended.ips
