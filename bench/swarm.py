@@ -1,0 +1,125 @@
+"""A swarm's service on Plait and on Docker's overlay, in turns in one swarm of two nodes.
+
+    bench/run swarm [--turns 5]
+
+The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
+client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
+waits until each has answered at the virtual address. Then it sends requests of 64 bytes there, each by a new
+connection, and then all by one. The CPU time is that of the whole machine.
+"""
+
+import argparse
+import os
+import selectors
+import socket
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+
+from frame.meters import processor_s
+from frame.record import Record
+from plait.docker.swarm.setup import PLUGIN
+from plait.lab import netns
+from plait.lab.image import IMAGE
+from plait.lab.lab import Lab, uses_kernel_datapath
+from plait.lab.outside import FAR_V4
+from plait.lab.swarm import HAS_IPVS, Swarm, answering_host, of_service
+from plait.lab.waiting import wait_until
+
+PLAIT, OVERLAY = "Plait", "Docker's overlay"
+STACKS = {PLAIT: ("ours", PLUGIN, PLUGIN), OVERLAY: ("theirs", "overlay", "default")}
+STACK = """\
+version: "3.8"
+services:
+  client:
+    image: {image}
+    command: sleep 36000
+    deploy: {{placement: {{constraints: [node.hostname==h1]}}}}
+  web:
+    image: {image}
+    command: httpd -f -h /etc
+    stop_signal: SIGKILL
+    deploy: {{replicas: 0, placement: {{constraints: [node.hostname==h2]}}}}
+networks:
+  default: {{driver: "{driver}", ipam: {{driver: "{ipam}"}}}}
+"""
+TASKS, ECHO_PORT, REQUEST = 3, 7000, bytes(64)
+LOADS = {"requests by new connections": (500, 1), "requests by one connection": (1, 3000)}
+"""The connections, and the requests of each."""
+
+
+def scale(swarm: Swarm, service: str, client: str, address: str) -> None:
+    answered = {""}
+
+    def have_answered() -> bool:
+        answered.add(answering_host(client, address, timeout_s=0.2))
+        return len(answered) > TASKS
+
+    swarm.manager.docker("service", "scale", "--detach", f"{service}={TASKS}")
+    wait_until(have_answered, "all tasks answer", timeout_s=120, every_s=0.02)
+
+
+def exchange(listeners: selectors.BaseSelector, address: str, connections: int, requests: int) -> None:
+    """One thread is the client and the servers, so no scheduling is measured."""
+    for _ in range(connections):
+        with socket.create_connection((address, ECHO_PORT), timeout=10) as client:
+            ((ready, _),) = listeners.select(10)
+            with ready.data.accept()[0] as server:
+                for _ in range(requests):
+                    client.send(REQUEST)
+                    server.send(server.recv(len(REQUEST)))
+                    assert client.recv(len(REQUEST)) == REQUEST
+
+
+def turn(swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
+    """Yield each figure with its unit and value."""
+    service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
+    (address,) = swarm.virtual_addresses(service).values()
+    began, before = time.monotonic(), processor_s()
+    scale(swarm, service, client, address)
+    yield "time until a scaled service answers", "s", time.monotonic() - began
+    yield "CPU until a scaled service answers", "s", processor_s() - before
+    with ExitStack() as opened, selectors.DefaultSelector() as listeners:
+        for task in of_service(swarm.tasks(), service):
+            listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
+            listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
+        netns.inside(client, partial(exchange, listeners, address, 100, 1))
+        for what, (connections, requests) in LOADS.items():
+            before = processor_s()
+            netns.inside(client, partial(exchange, listeners, address, connections, requests))
+            yield what, "a CPU second", connections * requests / (processor_s() - before)
+    swarm.manager.docker("service", "scale", "--detach", f"{service}=0")
+    swarm.wait(lambda: not swarm.engines["h2"].ask("GET", "/containers/json?all=true"), "the tasks are gone")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--turns", type=int, default=5)
+    turns = parser.parse_args().turns
+    if not HAS_IPVS:
+        parser.error("this kernel has no IPVS: run 'modprobe ip_vs', or use scripts/kernel")
+    figures: defaultdict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, store="etcd") as lab:
+        lab.provider.remove_filter()
+        lab.start_agents(docker=True, reach="watch,gossip", dns_upstreams=FAR_V4)
+        swarm = Swarm(lab)
+        swarm.form()
+        swarm.prepare()
+        for stack, driver, ipam in STACKS.values():
+            swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam))
+        for number in range(turns):
+            for who in sorted(STACKS, reverse=bool(number % 2)):
+                for what, unit, value in turn(swarm, STACKS[who][0]):
+                    figures[what, unit][who].append(value)
+    record = Record("swarm", part="kernel" if uses_kernel_datapath() else "")
+    for (what, unit), values in figures.items():
+        for who in STACKS:
+            record.add(what, values[who], who=who, unit=unit)
+        ratios = [ours / theirs for ours, theirs in zip(values[PLAIT], values[OVERLAY], strict=True)]
+        record.add(f"{what}, ratio", ratios, unit="x")
+
+
+if __name__ == "__main__":
+    main()

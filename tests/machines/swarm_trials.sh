@@ -1,0 +1,84 @@
+# shellcheck shell=bash
+# The guide to swarms, word for word. Between its sections the trials only wait, and look at the result.
+
+guide=docs/how-to/swarm.md
+
+all_trials() {
+    a_swarm_gets_plait
+    the_stack_moves
+    the_database_is_closed
+    the_stack_moves_back
+}
+
+a_swarm_gets_plait() {
+    local host docker
+    docker=$(scripts/unpack sid docker.io docker-cli containerd)
+    for host in $hosts; do
+        cp packaging/install.sh "$place/$host/root"
+        # The hosts have no registry.
+        install -D -m 644 <(printf '[Service]\nEnvironment=DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1\n') \
+            "$place/$host/etc/systemd/system/docker.service.d/offline.conf"
+    done
+    on_each "$hosts" 'apt-get install docker.io >/dev/null 2>&1; systemctl stop docker.socket docker containerd'
+    for host in $hosts; do
+        cp -r --remove-destination "$docker"/usr/{bin,sbin} "$place/$host/usr"
+    done
+    on_each "$hosts" 'systemctl start docker; docker version --format {{.Server.Version}}'
+    pull_images "$hosts"
+    for host in $hosts; do pull_postgres "$host"; done
+    on h1 <<<"docker swarm init --advertise-addr $(address_of h1) >/dev/null"
+    on h2 <<<"docker swarm join --token $(on h1 <<<'docker swarm join-token -q worker') $(address_of h1)"
+    on h1 <<<'sh install.sh init'
+    on h2 <<<"sh install.sh join $(token)"
+}
+
+has_all_tasks_in() { # $1: a network
+    local host
+    [ "$(for host in $hosts; do on "$host" <<<"docker ps -q --filter network=$1"; done | wc -l)" = 5 ] &&
+        on h1 <<<'! docker service inspect shop_web shop_blog shop_db | grep -q "\"updating\""'
+}
+
+deployed() { # $1: sections of the guide, $2: the stack's network after them
+    walk $guide "$1"
+    within 300 "all tasks run in $2" has_all_tasks_in "$2"
+}
+
+request() { echo "docker exec \$(docker ps -q --filter name=shop_$1) busybox timeout 3 wget -qO- http://$2/"; }
+
+the_stack_moves() {
+    deployed '^## Begin' shop_default
+    deployed '^## (Prepare|Move)' shop_plait
+    eventually h1 "$(request blog db:5432)"
+    eventually h2 "$(request blog db:5432)"
+    on h1 <<<'plait status --wait 60'
+}
+
+the_database_is_closed() {
+    local host
+    deployed '^## Close' shop_plait
+    for host in $hosts; do
+        eventually "$host" "! $(request blog db:5432)"
+        eventually "$host" "$(request web db:5432)"
+    done
+    walk $guide '^## Verify'
+    eventually h1 'plait status -o json | grep swarm-ingress-unfiltered'
+    deployed '^## Keep' shop_plait
+    for host in $hosts; do
+        within 60 "$host publishes the site" on_wire curl -fsS --noproxy '*' -m 3 "http://$(address_of "$host")/"
+    done
+    say "a task has seen the client's own address"
+    for host in $hosts; do
+        # shellcheck disable=SC2016
+        on "$host" <<<'docker exec $(docker ps -q --filter name=shop_web) busybox netstat -tn'
+    done | grep -F '192.0.2.1:'
+    eventually h1 '! plait status -o json | grep swarm-ingress-unfiltered'
+    on h1 <<<'plait status --wait 60'
+}
+
+the_stack_moves_back() {
+    deployed '^## Take' shop_default
+    walk $guide '^## Remove'
+    eventually h2 "$(request blog tasks.db:5432)"
+    eventually h1 '! plait network list | grep docker-'
+    on h1 <<<'plait status --wait 60'
+}
