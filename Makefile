@@ -254,6 +254,7 @@ removals:
 # Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30, KERNEL=yes).
 uplink: setup-labs
 	@[ -d .venv/testcontainers ] || .venv/bin/python -m pip install -q --target .venv/testcontainers testcontainers
+	@[ -d .venv/ansible ] || .venv/bin/python -m pip install -q --no-compile --target .venv/ansible ansible requests
 	$(AS_ROOT) env $(IN_MEMORY) PLAIT_COMPOSE_SEEDS=$(or $(SEEDS),10) TESTCONTAINERS_PATH=$(CURDIR)/.venv/testcontainers \
 		FIREWALLS_ROOT="$$($(AS_ROOT) env WHOLE=yes scripts/unpack bookworm firewalld ufw dbus-daemon)" \
 		$(if $(KERNEL),scripts/kernel,$(PYTEST) -n 0) --slow tests/lab/host_uplink tests/lab/adoption/test_tools.py $(PYTEST_ARGS)

@@ -35,10 +35,11 @@ class DockerdWithBridges(Dockerd):
         if self._endpoints_in(name):
             raise Refused(f"network {name} has active endpoints")
         id = self.networks.pop(name)
-        if self.definitions.pop(name)["Driver"] == "plait":
-            await self.call("DeleteNetwork", NetworkID=id)
+        driver = self.definitions.pop(name)["Driver"]
         if name in self.pools:
             await self.call("ReleasePool", PoolID=self.pools.pop(name))
+        if driver == "plait":
+            await self.call("DeleteNetwork", NetworkID=id)
         self.emit("network", "destroy", id)
 
     async def ask(self, method, target, body=b""):

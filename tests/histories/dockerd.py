@@ -85,6 +85,8 @@ class Container:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     settings: dict = field(default_factory=dict)
     started_at: str = "0001-01-01T00:00:00Z"
+    created: str = field(default_factory=lambda: datetime.now(UTC).isoformat())
+    config: dict = field(default_factory=dict)
 
     def fixed_address(self, network):
         return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
@@ -356,7 +358,9 @@ class Dockerd:
                     return self._shown(container) | {
                         "Name": f"/{container.name}",
                         "State": {"Running": container.state in ("running", "restarting"), **state},
-                        "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}},
+                        "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}}
+                        | container.config,
+                        "Created": container.created,
                         "HostConfig": {
                             "RestartPolicy": {"Name": "always"},
                             "NetworkMode": container.network_mode,

@@ -242,6 +242,48 @@ ADOPTION_UNFINISHED = FaultKind(
     "the agent keeps trying; 'plait docker adopt --undo {network}' returns to a bridge",
     subject="{network}",
 )
+ADOPTED_NETWORK_OUTDATED = FaultKind(
+    "adopted-network-outdated",
+    "the files in {folder!r} change the adopted network {network!r} ({settings}), which Compose ignores",
+    "run 'plait docker adopt --update {network}' on its host",
+    subject="{network}",
+)
+ADOPTED_FILES_UNREAD = _warning(
+    "adopted-files-unread",
+    "a change of the adopted network {network!r} in its Compose files would go unnoticed ({reason})",
+    "keep the files and their variables on its host, or deploy by 'plait docker move'",
+    subject="{network}",
+)
+ADOPTED_NETWORK_RESTORED = _warning(
+    "adopted-network-restored",
+    "the adopted network {network!r} was removed, and the agent has restored it for {use}",
+    "start its containers, or run 'plait docker adopt --delete {network}' on its host",
+    subject="{network}",
+)
+ADOPTED_NETWORK_EMPTY = _warning(
+    "adopted-network-empty",
+    "the adopted network {network!r} has no containers, but keeps {subnets}, because Compose leaves it",
+    "start its project, or run 'plait docker adopt --delete {network}' on its host",
+    subject="{network}",
+)
+ALIASES_LOST = FaultKind(
+    "container-aliases-lost",
+    "container {container!r} has lost its aliases in network {network!r} ({aliases})",
+    "recreate it; if Ansible or Terraform manages the network, first give it the driver plait there",
+    subject="{container}",
+)
+ROUTE_WITHOUT_PORT = FaultKind(
+    "traefik-port-unshown",
+    "Traefik has no route to container {container!r}, because Docker does not show its port",
+    "{remedy}",
+    subject="{container}",
+)
+PORTS_UNSHOWN = _warning(
+    "container-ports-unshown",
+    "Docker lists no ports in an adopted network: {problem}",
+    "{remedy}",
+    subject="{container}",
+)
 SUBNETS_UNRESERVED = _warning(
     "adopted-subnets-unreserved",
     "Docker may give adopted subnets to new networks, because it refuses their reservation ({reason})",

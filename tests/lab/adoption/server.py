@@ -44,6 +44,13 @@ class Server:
     def status(self):
         return problems(self.engine.host)
 
+    def expect(self, text):
+        """Wait until the status has a text."""
+        try:
+            wait_until(lambda: text in self.status(), text, timeout_s=60, every_s=1)
+        except WaitedInVain:
+            assert text in self.status()
+
     def network(self, name, *options):
         self.docker("network", "create", *options, name)
 

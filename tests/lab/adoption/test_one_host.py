@@ -41,10 +41,11 @@ def test_a_network_stays_adopted_over_a_prune_and_a_reboot(h1: Server, tmp_path)
     networks, subnets = h1.in_plait(), h1.subnets("blog_default")
     assert "none" in h1.adopt("--project-name=blog")
     for pause, resume in ((["stop"], ["start"]), (["down"], ["up", "--detach"])):
+        if pause == ["down"]:
+            h1.plait("service", "create", "api", "--network=blog_default", "--port=80")
         h1.engine.compose(file, *pause)
         assert "blog_default" in h1.docker("network", "prune", "--force")
-        wait_until(lambda: {"blog_default", "plait-reserved"} <= h1.networks().keys(), "the network is back")
-        h1.engine.host.ask("adopted")
+        assert {"blog_default", "plait-reserved"} <= h1.networks().keys()
         h1.network("newer")
         assert h1.subnets("newer") != subnets
         h1.engine.compose(file, *resume)
@@ -62,12 +63,12 @@ def test_a_network_stays_adopted_over_a_prune_and_a_reboot(h1: Server, tmp_path)
 def test_the_status_names_a_network_that_is_a_bridge_again(h1: Server):
     h1.network("web")
     h1.adopt("web")
-    networks = h1.in_plait()
     h1.engine.host.kill_agent()
     h1.engine.host.start_agent(docker=True, docker_engine="/nonexistent/docker.sock")  # It sees no event.
     h1.lab.wait_ready("h1")
     h1.docker("network", "rm", "web")
-    h1.network("web")
+    h1.network("web", "--internal")
+    subnets = h1.subnets("web")
     h1.run("app", "web")
     h1.engine.host.kill_agent()
     h1.start_agent()
@@ -75,7 +76,8 @@ def test_the_status_names_a_network_that_is_a_bridge_again(h1: Server):
         lambda: "'web' was adopted, but has the driver bridge" in h1.status(), "it is named", timeout_s=40
     )
     h1.adopt("web")
-    assert (h1.drivers(), h1.in_plait()) == ({"web": "plait"}, networks)
+    assert (h1.drivers(), [*h1.in_plait()], h1.subnets("web")) == ({"web": "plait"}, ["web"], subnets)
+    assert not h1.traffic()["app leaves"]
     wait_until(lambda: "was adopted" not in h1.status(), "the problem ends")
 
 

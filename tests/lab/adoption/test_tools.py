@@ -1,11 +1,14 @@
 """The calls of deployment tools leave a project on Plait. $PLAIT_TEST_COMPOSE names another Compose."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+import yaml
 from tests.lab.adoption.server import Server
 from tests.lab.host_uplink.test_programs import _TESTCONTAINERS, TESTCONTAINERS
 
@@ -15,6 +18,8 @@ from plait.lab.image import PAGE
 
 pytestmark = pytest.mark.slow
 
+_ANSIBLE = Path(sys.prefix, "ansible")
+_GUIDE = Path(__file__).parents[3] / "docs/how-to/adopt.md"
 _UP = ("up", "-d")
 _CALLS = {
     "Dockge": ("blog", (*_UP, "--remove-orphans")),
@@ -95,3 +100,44 @@ def test_with_dockers_gateway_testcontainers_finds_its_port(h1: Server):
     own = "TESTCONTAINERS_RYUK_DISABLED=true", "TESTCONTAINERS_CONNECTION_MODE=docker_host"
     variables = f"PYTHONPATH={TESTCONTAINERS}", *own, *map("=".join, h1.engine.env.items())
     assert h1.engine.host.run("env", *variables, sys.executable, "-c", _TESTCONTAINERS) == PAGE.decode()
+
+
+@pytest.mark.skipif(not _ANSIBLE.exists(), reason="Ansible is not unpacked: see `make uplink`")
+def test_the_guides_task_for_ansible_changes_nothing_and_the_status_names_the_usual_ones_damage(
+    h1: Server, tmp_path
+):
+    def changes(tasks):
+        (tmp_path / "site.yaml").write_text(
+            yaml.safe_dump([{"hosts": "localhost", "gather_facts": False, "tasks": tasks}])
+        )
+        own = {"PYTHONPATH": str(_ANSIBLE), "LC_ALL": "C.UTF-8"}
+        own |= dict.fromkeys(("ANSIBLE_HOME", "ANSIBLE_REMOTE_TMP"), str(tmp_path))
+        command = sys.executable, "-m", "ansible", "playbook", tmp_path / "site.yaml"
+        ran = subprocess.run(
+            command,
+            env=os.environ | h1.engine.env | own,
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=180,
+        )
+        assert ran.returncode == 0, ran.stdout + ran.stderr
+        return int(re.search(r"changed=(\d+)", ran.stdout)[1])
+
+    usual = [{"community.docker.docker_network": {"name": "proxy"}}]
+    of_guide = yaml.safe_load(re.search(r"```yaml\n(.*?)```", _GUIDE.read_text(), re.S)[1])
+    assert changes(usual) == 1
+    services = {name: {"networks": ["proxy"]} for name in ("app", "db")}
+    file = h1.project(tmp_path / "blog", services, {"proxy": {"external": True}})
+    h1.adopt("proxy")
+    settings = h1.settings()
+    assert (changes(of_guide), h1.settings(), h1.drivers()) == (0, settings, {"proxy": "plait"})
+
+    assert changes(usual) == 1
+    h1.expect("'blog-db-1' has lost its aliases in network 'proxy' ('db')")
+    h1.engine.compose(file, "down")
+    h1.docker("network", "rm", "proxy")
+    assert (changes(of_guide), h1.drivers()) == (1, {"proxy": "plait"})
+    h1.engine.compose(file, "up", "--detach")
+    h1.docker("exec", "blog-app-1", "wget", "-qO-", "db")
+    h1.expect("all is well")

@@ -27,6 +27,7 @@ from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import candidate_subnets, subnet_around
 from plait.model import fault_kinds, spelling
 from plait.model.checks import Invalid
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port, Subnet
 from plait.model.external import Publication
 from plait.model.services import Service
@@ -303,6 +304,10 @@ class OwnPorts(Part):
         fault = fault_kinds.REPLICA_UNSAVED(reason=self._disk.problem, path=self._disk.path)
         self._faults.replace("replica's disk", [self._faults.problem(fault)] if self._disk.problem else ())
         return self._disk.problem is None
+
+    def tidy_later(self, docker: DockerNetwork) -> None:
+        self.writer.tidy_later(docker)
+        self._is_due.set()
 
     def allow_writes(self, is_allowed: bool) -> None:
         self._may_write = is_allowed

@@ -96,6 +96,10 @@ class Writer:
         await self._write_publications(pending_of(Publication, removed=False))
         self._records.settle({key: change for key, change in pending.items() if self._is_obsolete(key)})
 
+    def tidy_later(self, docker: DockerNetwork) -> None:
+        """Have the next `write` give a removed network to `tidy`, also after a restart or an outage."""
+        self._records.note(_UNTIDY, docker.id, docker)
+
     @contextmanager
     def _refusal_noted(self) -> Iterator[None]:
         try:

@@ -19,6 +19,7 @@ _COLUMNS = ("name", "action", "network", "subnets", "containers")
     "plait docker adopt --all --dry-run",
     "plait docker adopt --project-name shop",
     "plait docker adopt --from h1 proxy",
+    "plait docker adopt --update shop_default",
     "plait docker adopt --undo proxy",
 )
 @click.argument("networks", nargs=-1)
@@ -44,6 +45,8 @@ _COLUMNS = ("name", "action", "network", "subnets", "containers")
     multiple=True,
     help="Accept the obstacle that names this id (repeatable).",
 )
+@click.option("--update", is_flag=True, help="Apply the changes that their Compose files have for NETWORKS.")
+@click.option("--delete", is_flag=True, help="Remove NETWORKS from this host, even if Plait still uses them.")
 @click.option("--undo", is_flag=True, help="Restore Docker's bridges.")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Only run the checks.")
 def adopt(
@@ -57,6 +60,8 @@ def adopt(
     docker_gateway: bool,
     allows_egress: bool,
     accepted: tuple[str, ...],
+    update: bool,
+    delete: bool,
     undo: bool,
     is_dry: bool,
 ) -> None:
@@ -65,8 +70,9 @@ def adopt(
     Names, subnets, addresses, aliases, published ports and options stay, and the command first names all that
     can't. It writes no file and restarts nothing. Each network's traffic pauses for a few seconds.
 
-    A network stays adopted until --undo: the agent creates it again if it is removed. After an interruption,
-    run the command again, with or without --undo.
+    A network stays adopted over 'docker compose down'. After its removal, the agent restores it only for a
+    container, another host, a rule or a service. After an interruption, run the command again, with or
+    without --undo.
     """
     from plait.docker.adoption import adopting
     from plait.model.checks import Invalid
@@ -79,10 +85,26 @@ def adopt(
         raise click.UsageError("--undo takes neither --from nor --renumber: leave them out")
     if undo and (docker_gateway or allows_egress):
         raise click.UsageError("--undo takes neither --docker-gateway nor --allow-egress: leave them out")
+    if update or delete:
+        others = (
+            undo,
+            host is not None,
+            docker_gateway,
+            allows_egress,
+            excepted,
+            delete and (update or renumber),
+        )
+        if any(others) or not networks:
+            taken = "--delete takes only" if delete else "--update takes only --renumber, --accept,"
+            raise click.UsageError(f"{taken} NETWORKS and --dry-run: leave the other options out")
     flags = {"renumber": renumber, "docker_gateway": docker_gateway, "allows_egress": allows_egress}
     socket, chosen = session.agent_socket, adopting.Selection(networks, project_name, excepted)
     if undo:
         plan = session.wait(adopting.plan_undo(socket, chosen))
+    elif delete:
+        plan = session.wait(adopting.plan_deletion(socket, networks))
+    elif update:
+        plan = session.run(lambda to: adopting.plan_update(socket, to.store, networks, renumber=renumber))
     elif host is None:
         plan = session.run(lambda to: adopting.plan_adoption(socket, to.store, chosen, **flags))
     else:
@@ -98,7 +120,9 @@ def adopt(
         for obstacle in plan.obstacles:
             remark(str(obstacle))
         problem = f"nothing has changed, because of these {len(plan.obstacles)} obstacles"
-        raise Invalid(problem, "remove them, or leave their networks out by --except")
+        raise Invalid(
+            problem, f"remove them, or leave their networks out{'' if update or delete else ' by --except'}"
+        )
     plan.check()
     if not is_dry:
         session.wait(adopting.carry_out(socket, plan, say=remark))

@@ -21,4 +21,11 @@ records      the networks that Docker is to have
 keeper       answers the command, and keeps Docker equal to the records
 members      a network's containers, with their settings
 swap         replaces one network under its containers
+uses         the reasons to restore a removed network
+
+Afterwards it reports how a network differs from a bridge:
+
+conditions     missing ports, lost aliases, and networks without containers
+definitions    the changes in a project's files that are not in force
+project_files  reads one network from these files
 """

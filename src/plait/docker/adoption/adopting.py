@@ -25,9 +25,10 @@ from plait.docker.adoption.facts import (
     read_server,
 )
 from plait.docker.adoption.plan import Plan, Risk, Step
-from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.planner import Planner, deleting, undoing
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import Adoption
+from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, NetworkDefinition, plait_name
 from plait.model.messages import Message
 from plait.store.api import Store
@@ -39,9 +40,11 @@ __all__ = [
     "adopted",
     "carry_out",
     "plan_adoption",
+    "plan_deletion",
     "plan_join",
     "plan_project",
     "plan_undo",
+    "plan_update",
 ]
 
 
@@ -107,6 +110,27 @@ async def plan_project(
     return await _with_kernel(planner.plan, server, egress="warn")
 
 
+async def plan_update(socket: str, store: Store, names: Sequence[str], *, renumber: bool = False) -> Plan:
+    """Plan to make adopted networks as the files of their Compose projects define them."""
+    server = await read_server(socket, with_defaults=True)
+    planner = ProjectPlanner(server, await read_cluster(store), renumber=renumber)
+    for name in dict.fromkeys(names):
+        files = msgspec.convert(await ask_agent(socket, "adopted-in-files", network=name), NetworkDefinition)
+        if files.driver != BRIDGE:
+            raise Invalid(
+                f"the files give network {name!r} the driver {files.driver!r}",
+                f"run 'plait docker adopt --undo {name}', and deploy again",
+            )
+        planner.provide(files.compose_project, {name: files})
+    await confined.check(planner.plan, store, server.host)
+    return await _with_kernel(planner.plan, server, egress="warn")
+
+
+async def plan_deletion(socket: str, names: Sequence[str]) -> Plan:
+    """Plan to remove adopted networks from this host. That needs no store."""
+    return deleting(await read_server(socket), names)
+
+
 async def plan_undo(socket: str, selection: Selection) -> Plan:
     """Plan to restore bridges. That needs no store."""
     server = await read_server(socket)
@@ -144,4 +168,7 @@ async def carry_out(socket: str, plan: Plan, *, say: Callable[[str], None]) -> N
     plan.check()
     for step in plan.steps:
         say(f"{step.action} network {step.name}")
-        await ask_agent(socket, "adopt", **msgspec.to_builtins(step.adoption))
+        if step.action == "delete":
+            await ask_agent(socket, "delete-adopted", network=step.name)
+        else:
+            await ask_agent(socket, "adopt", **msgspec.to_builtins(step.adoption))

@@ -10,9 +10,10 @@ from ipaddress import ip_address, ip_network
 from msgspec.structs import replace
 
 from plait.docker.adoption.facts import ClusterNetwork
+from plait.docker.adoption.records import Adoption
 from plait.frontends.engines import options
 from plait.model.checks import Invalid
-from plait.model.docker import AddressPool, NetworkDefinition
+from plait.model.docker import BRIDGE, AddressPool, NetworkDefinition
 from plait.model.topology import span
 
 _OF_COMPOSE = "com.docker.compose."
@@ -101,6 +102,19 @@ def ignored_by(has: NetworkDefinition, files: NetworkDefinition) -> str:
     return differences(has, applied(has, replace(files, options=given), defaults))
 
 
+def unapplied(adoption: Adoption, files: NetworkDefinition) -> str:
+    """As `differences`, for an adopted network. Settings without an effect on it don't count."""
+    has = adoption.bridge
+    if files.driver != BRIDGE:
+        return f"driver {files.driver!r}"
+    kept = inherited(has, adoption.of_files, NetworkDefinition(name="", options={options.BRIDGE_NAME: ""}))
+    given = {key: value for key, value in files.options.items() if key != options.BRIDGE_NAME}
+    has_ipv4 = files.has_ipv4 and kept.has_ipv4
+    labels = files.labels | {k: v for k, v in has.labels.items() if _is_spelling(files.labels.get(k), v)}
+    files = replace(files, options=given, labels=labels, is_attachable=has.is_attachable, has_ipv4=has_ipv4)
+    return differences(has, applied(has, files, kept))
+
+
 def is_local(has: NetworkDefinition, wanted: NetworkDefinition) -> bool:
     """Whether a change concerns only this host's containers, so that the network in Plait can stay."""
 
@@ -123,6 +137,16 @@ def conflicts(shared: ClusterNetwork, files: NetworkDefinition) -> str:
         if span(pool.prefix).version in versions and not is_there:
             named.append(f"subnet {pool.prefix}")
     return ", ".join(named)
+
+
+def _is_spelling(written: str | None, shown: str) -> bool:
+    """Whether Compose shows a value of YAML like this: `True` as "true", and `1.0` as "1"."""
+    if written is None:
+        return False
+    try:
+        return float(written) == float(shown)
+    except ValueError:
+        return shown in ("true", "false") and written.lower() == shown
 
 
 def _pools(has: NetworkDefinition, files: NetworkDefinition, version: int) -> list[AddressPool]:

@@ -2,23 +2,29 @@
 
 Rule 1: one network changes at a time, because Docker connects no container whose first network is missing.
 Rule 2: a refusal leads back to the former network. A Docker that does not answer only delays the work.
+Rule 3: a removed network stays removed, unless it has a use (`uses.py`).
+Rule 4: the remover waits for that decision. So its next command finds the subnet free, or the network back
+before it can create a bridge. Docker has freed the name when it waits for `DeleteNetwork`.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+import secrets
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
-from functools import partial
+from functools import cached_property, partial
 from ipaddress import ip_network
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+import msgspec
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
 from plait.agent.part import Part
+from plait.docker.adoption import uses
 from plait.docker.adoption.members import release_ids
-from plait.docker.adoption.records import RESERVATION, Adoption, HostState, Member, Swap
+from plait.docker.adoption.records import RESERVATION, SEEN_NOTES, Adoption, HostState, Member, Swap
 from plait.docker.adoption.swap import NetworkSwap, is_as_wanted
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines import options
@@ -28,9 +34,17 @@ from plait.intent import Intent, IntentError, Taken
 from plait.intent.commit import spares
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
-from plait.model.docker import DRIVER, MOVED_NOTES, AddressPool, MovedProject, NetworkDefinition
+from plait.model.docker import (
+    DRIVER,
+    MOVED_NOTES,
+    AddressPool,
+    DockerNetwork,
+    MovedProject,
+    NetworkDefinition,
+)
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
+from plait.model.messages import Message
 from plait.model.topology import span
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
@@ -40,14 +54,23 @@ from plait.store import keys
 from plait.store.api import StoreError
 from plait.tasks import wait_at_most
 
+if TYPE_CHECKING:
+    from plait.docker.adoption.conditions import Conditions
+
 log = structlog.get_logger("plait.docker")
 
 _REFUSALS = (HttpError, IntentError, Invalid, StoreError)
 _LONGEST_PAUSE_S = 10.0
+_REMOVER_WAITS_S = 20.0
+"""Docker waits 30 s for a plugin."""
+
+
+class _Named(msgspec.Struct, frozen=True):
+    network: str
 
 
 class AdoptedNetworks(Part):
-    """Answers `plait docker adopt`, finishes interrupted replacements, and restores removed networks."""
+    """Answers `plait docker adopt`, finishes interrupted replacements, and follows removals."""
 
     def __init__(self, site: Site, networks: DockerNetworks) -> None:
         self._site = site
@@ -56,27 +79,57 @@ class AdoptedNetworks(Part):
         self._engine = DockerEngine.at(site.config.docker_engine)
         self._working = asyncio.Lock()
         self._is_due, self._is_used = asyncio.Event(), asyncio.Event()
+        self._former_groups = uses.FormerGroups(site.own.records, self._adoptions)
+        self._next_pass = asyncio.Event()
+        """It is set at the end of the pass that begins next."""
+        self._watched: set[str] = set()
+        """The ids of the adopted networks and of the reservation, unless this part is removing them."""
+        networks.after_removal = self._await_decision
+
+    @cached_property
+    def _conditions(self) -> "Conditions":
+        # Imported here, because many hosts adopt nothing.
+        from plait.docker.adoption.conditions import Conditions
+
+        return Conditions(self._site, self._engine, self._adoptions, self._networks.inspections)
 
     def handlers(self) -> Mapping[str, Handler]:
-        return {"adopted": self._state, "adopt": self._adopt}
+        return {
+            "adopted": self._state,
+            "adopt": self._adopt,
+            "adopted-in-files": self._in_files,
+            "delete-adopted": self._delete,
+        }
 
     async def run(self) -> None:
         await self._site.engine.gate.opened()
         await self._site.own.replica.ready.wait()
-        if not await self._has_adoptions():
+        if not (self._site.own.records.notes(SEEN_NOTES, object) or await self._has_adoptions()):
             await self._is_used.wait()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_docker())
+            tasks.create_task(self._conditions.run())
             retry = Retry(last_s=_LONGEST_PAUSE_S)
             while True:
                 self._is_due.clear()
+                this_pass, self._next_pass = self._next_pass, asyncio.Event()
                 is_done = False
                 with suppress(*TROUBLE, *_REFUSALS):  # Other parts report a silent Docker or store.
                     async with self._working:
                         is_done = await self._reconcile()
+                this_pass.set()
+                self._networks.inspections.changed.set()
                 if is_done:
                     retry.succeeded()
                 await wait_at_most(self._is_due, None if is_done else retry.next_delay_s())
+
+    async def _await_decision(self, id: str, docker: DockerNetwork | None) -> None:
+        """Apply rule 4 to a removal by another program, also to one before the first pass."""
+        adoption = self._adoptions.of_network(docker.network) if docker else None
+        if id in self._watched or (adoption is not None and adoption.swap is None):
+            self._watched.discard(id)
+            self._is_due.set()
+            await wait_at_most(self._next_pass, _REMOVER_WAITS_S)
 
     async def _has_adoptions(self) -> bool:
         """A host that has lost its replica waits for the store, which has copies of the records."""
@@ -116,6 +169,14 @@ class AdoptedNetworks(Part):
                 swap = replace(
                     swap, members=earlier.swap.members, outdated=swap.outdated or earlier.swap.outdated
                 )
+            has_returned = swap.former is not None and not swap.former.is_on_plait
+            if (
+                has_returned
+                and earlier is not None
+                and earlier.swap is None
+                and earlier.network != adoption.network
+            ):
+                await self._end(earlier)  # The new bridge's network needs its name in Plait.
             self._adoptions.put(adoption.name, replace(adoption, swap=swap))
             try:
                 await self._swap_or_return(adoption.name)
@@ -126,6 +187,37 @@ class AdoptedNetworks(Part):
                 self._is_used.set()
                 self._is_due.set()
 
+    async def _in_files(self, request: dict[str, Any]) -> NetworkDefinition:
+        """Raises NotNow."""
+        try:
+            return await self._conditions.in_files(self._named("adopted-in-files", request))
+        except Invalid as error:
+            raise NotNow(Message.quoting(error)) from None
+
+    async def _delete(self, request: dict[str, Any]) -> None:
+        """Remove a network whatever uses it, unless Docker refuses. Raises NotNow."""
+        async with self._working:
+            adoption = self._named("delete-adopted", request)
+            try:
+                present = (await self._engine.networks_by_name()).get(adoption.name)
+                self._adoptions.put(adoption.name, None)
+                if present is not None and present.definition.driver == DRIVER:
+                    self._watched.discard(present.id)
+                    await self._engine.remove_network(present.id)
+            except TROUBLE as error:
+                self._adoptions.put(adoption.name, adoption)
+                raise NotNow(f"network {adoption.name!r} stays, because {error}") from None
+            await self._end(adoption)
+            self._is_due.set()
+            with suppress(*TROUBLE):  # The next pass repeats it.
+                await self._reserve()
+
+    def _named(self, call: str, request: dict[str, Any]) -> Adoption:
+        name = read_call(call, request, _Named).network
+        if name not in self._adoptions.by_name:
+            raise NotNow(f"network {name!r} is not adopted: see 'docker network ls'")
+        return self._adoptions.by_name[name]
+
     # -- all networks
 
     async def _reconcile(self) -> bool:
@@ -134,7 +226,8 @@ class AdoptedNetworks(Part):
         await self._recover_records(present)
         for name, adoption in self._adoptions.by_name.items():
             if adoption.swap is None and name not in present:
-                self._adoptions.put(name, replace(adoption, swap=Swap(is_final=True)))
+                await self._follow_removal(adoption, [network.id for network in present.values()])
+        self._former_groups.forget_unadopted()
         failures = []
         for name in [name for name, adoption in self._adoptions.by_name.items() if adoption.swap]:
             try:
@@ -174,12 +267,16 @@ class AdoptedNetworks(Part):
     async def _reserve(self) -> None:
         """Hold exactly the adopted subnets in Docker's allocator, as far as they are free there."""
         present = await self._engine.networks_by_name()
+        for name in present.keys() & {RESERVATION, *self._adoptions.by_name}:
+            if present[name].definition.driver == DRIVER:
+                self._watched.add(present[name].id)
         adopted = (adoption.wanted for adoption in self._adoptions.by_name.values() if adoption.is_on_plait)
         prefixes = sorted({p for wanted in adopted for p in wanted.prefixes if not _holders(p, present)})
         listed = {options.RESERVATION: ",".join(prefixes)}
         if (former := present.get(RESERVATION)) is not None:
             if former.definition.driver != DRIVER or listed.items() <= former.definition.options.items():
                 return
+            self._watched.discard(former.id)
             await self._engine.remove_network(former.id)
         if prefixes:
             versions = {span(prefix).version for prefix in prefixes}
@@ -191,9 +288,47 @@ class AdoptedNetworks(Part):
                 has_ipv4=4 in versions,
                 has_ipv6=6 in versions,
             )
-            await self._engine.create_network(reservation, allocator="default")
+            self._watched.add(await self._engine.create_network(reservation, allocator="default"))
 
     # -- one network
+
+    async def _follow_removal(self, adoption: Adoption, listed: Collection[str]) -> None:
+        """Apply rule 3. Docker hides a network before its `DeleteNetwork`, so its record may remain."""
+        for docker in await self._networks.all():
+            if docker.network == adoption.network and docker.id in self._watched.difference(listed):
+                await self._networks.forget(docker.id)
+        if use := await self._use_of(adoption):
+            self._adoptions.put(adoption.name, replace(adoption, swap=Swap(is_final=True), restored_for=use))
+        else:
+            await self._end(adoption)
+
+    async def _use_of(self, adoption: Adoption) -> str:
+        """Return one use of a network that Docker lacks; "" if it has none."""
+        for container in await self._engine.containers():
+            if adoption.name in container.networks and container.state not in ("removing", "dead"):
+                return f"container {container.name!r}"
+        if not self._site.own.replica.outage:
+            groups = self._former_groups.by_network.get(adoption.name, ())
+            found = uses.in_cluster(self._in_store(adoption), self._site.config.host, adoption, groups)
+            with suppress(StoreError):
+                return next(iter([use async for use in found]), "")
+        return "any use that the unavailable store may have"
+
+    async def _end(self, adoption: Adoption) -> None:
+        """Drop the record of a network that Docker lacks, and remove it from Plait unless others have it."""
+        self._site.own.tidy_later(
+            DockerNetwork(
+                host=self._site.config.host,
+                id=secrets.token_hex(32),
+                network=adoption.network or "none",
+                project=options.read(adoption.wanted.options).project,
+                is_made=adoption.is_made,
+            )
+        )
+        self._adoptions.put(adoption.name, None)
+        await self._site.own.stored()
+        await self._site.own.sync()
+        log.info("adoption ended", network=adoption.name)
 
     async def _swap_or_return(self, name: str) -> None:
         """Raises NotNow if the former network is back, and anything else if work remains."""
@@ -226,10 +361,12 @@ class AdoptedNetworks(Part):
             await steps.connect(present.id, present.definition)
         else:
             if present is not None and present.definition.driver == adoption.wanted.driver == DRIVER:
+                self._watched.discard(present.id)
                 await steps.remove(present)  # A renumbered network needs its name in Plait.
                 present = None
             await (self._provide(adoption, swap) if adoption.is_on_plait else self._reserve())
             if present is not None:
+                self._watched.discard(present.id)
                 await steps.remove(present)
             wanted = self._adoptions.by_name[name].wanted
             if adoption.is_on_plait and options.read(wanted.options).has_docker_gateway:

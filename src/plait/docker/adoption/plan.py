@@ -8,7 +8,7 @@ from typing import Literal
 from plait.docker.adoption.records import Adoption
 from plait.model.checks import Invalid
 
-Action = Literal["adopt", "join", "create", "change", "renumber", "undo"]
+Action = Literal["adopt", "join", "create", "change", "renumber", "undo", "delete"]
 Finding = Invalid | str
 """An obstacle, or a warning."""
 

@@ -5,14 +5,14 @@ Rule 2: no two networks of this host overlap afterwards, but for a moved project
 """
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from ipaddress import IPv4Network
 from itertools import islice
 
 from msgspec.structs import replace
 
-from plait.docker.adoption import checks, shown_ports
+from plait.docker.adoption import changes, checks, shown_ports
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection, Server
 from plait.docker.adoption.plan import Action, Finding, Plan, Step
 from plait.docker.adoption.records import Adoption, Swap
@@ -26,6 +26,7 @@ from plait.model.docker import (
     DRIVER,
     AddressPool,
     NetworkDefinition,
+    is_of_docker,
     plait_name,
 )
 from plait.model.entities import DEFAULT_PROJECT
@@ -163,12 +164,27 @@ class Planner:
             own = self._cluster.named(
                 options.read(driver_options(bridge)).project, bridge.options[options.NETWORK]
             )
-        if own is not None:
+        if own is not None and not self._has_outlived(bridge, own):
             self._join(bridge, own, action="adopt")
             return
         for other in self._overlapping(bridge):
             raise Invalid(f"it overlaps network {other!r}", "add --renumber")
-        self._add("adopt", Adoption(bridge=bridge, wanted=self._on_plait(bridge, self._free_name(bridge))))
+        if own is not None:
+            self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+        wanted = self._on_plait(bridge, self._free_name(bridge) if own is None else own.network.name)
+        self._add("adopt", Adoption(bridge=bridge, wanted=wanted))
+
+    def _has_outlived(self, bridge: NetworkDefinition, own: ClusterNetwork) -> bool:
+        """Whether a network of this host alone has returned as a bridge with other settings."""
+        former, present = self.server.adoptions.get(bridge.name), self.server.networks.get(bridge.name)
+        if former is None or present is None or present.definition.driver != BRIDGE or former.swap:
+            return False
+        return former.is_made and self._is_replaceable(own) and not changes.is_local(former.bridge, bridge)
+
+    def _is_replaceable(self, own: ClusterNetwork) -> bool:
+        """Whether a network in Plait exists only for one Docker network of this host."""
+        is_made = len(own.dockers) <= 1 and all(docker.is_made for docker in own.dockers)
+        return is_made and own.hosts <= {self.server.host} and all(map(is_of_docker, own.ports))
 
     def _adopt_renumbered(self, name: str) -> None:
         bridge, own = self._renumbered(self._bridge(name)), self._own_network(name)
@@ -345,6 +361,28 @@ def undoing(server: Server, selection: Selection) -> Plan:
         plan.steps.append(_step(server, "undo", adoption))
         if not is_back:
             plan.note((*checks.of_swap(server, adoption), *checks.of_return(server, bridge)))
+    return plan
+
+
+def deleting(server: Server, names: Iterable[str]) -> Plan:
+    """Return the plan that removes adopted networks. Raises Invalid for another one."""
+    plan = Plan()
+    for name in dict.fromkeys(names):
+        adoption, present = server.adoptions.get(name), server.networks.get(name)
+        if adoption is None:
+            raise Invalid(f"network {name!r} is not adopted", "'docker network rm' removes other networks")
+        if adoption.swap or (present is not None and present.definition.driver != DRIVER):
+            raise Invalid(
+                f"network {name!r} is only partly adopted", f"run 'plait docker adopt --undo {name}'"
+            )
+        for container in server.members(name):
+            if container.state.running:
+                plan.note(
+                    [Invalid(f"container {container.name!r} runs in network {name!r}", "stop it first")]
+                )
+            else:
+                plan.note([f"container {container.name!r} can't start without network {name!r}"])
+        plan.steps.append(_step(server, "delete", adoption))
     return plan
 
 

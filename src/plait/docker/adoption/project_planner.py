@@ -17,7 +17,6 @@ from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
     NetworkDefinition,
-    is_of_docker,
     plait_name,
 )
 from plait.model.entities import DEFAULT_PROJECT
@@ -180,11 +179,6 @@ class ProjectPlanner(Planner):
         if changes.conflicts(own, files):
             return wanted
         return replace(wanted, pools=has.pools, has_ipv4=has.has_ipv4)
-
-    def _is_replaceable(self, own: ClusterNetwork) -> bool:
-        """Whether a network in Plait exists only for one Docker network of this host."""
-        is_made = len(own.dockers) <= 1 and all(docker.is_made for docker in own.dockers)
-        return is_made and own.hosts <= {self.server.host} and all(map(is_of_docker, own.ports))
 
     def _change(self, has: NetworkDefinition, bridge: NetworkDefinition, own: ClusterNetwork) -> None:
         name, network, requested = bridge.name, own.network, options.read(driver_options(bridge))

@@ -10,9 +10,12 @@ from plait.model.docker import DRIVER, MovedProject, NetworkDefinition
 
 if TYPE_CHECKING:
     from plait.agent.replica.records import ReplicaRecords
+    from plait.net.docker.containers import Container
 
 RESERVATION = "plait-reserved"
 """The Docker network that holds the adopted subnets in Docker's own allocator."""
+SEEN_NOTES = "seen in adopted network"
+"""The notes of `conditions.py`, which may outlast the adoptions."""
 _NOTES = "adopted network"
 
 
@@ -68,7 +71,9 @@ class Adoption(msgspec.Struct, frozen=True, kw_only=True):
     is_made: bool = False
     swap: Swap | None = None
     of_files: tuple[str, ...] = ()
-    """The settings that a move has taken from this host's files. Only these end when the files lack them."""
+    """The settings that this host's files have given. Only these end when the files lack them."""
+    restored_for: str = ""
+    """The use for which the agent has restored it after a removal, until a container runs in it."""
 
     @property
     def name(self) -> str:
@@ -77,6 +82,22 @@ class Adoption(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_on_plait(self) -> bool:
         return self.wanted.driver == DRIVER
+
+
+class ProjectSource(msgspec.Struct, frozen=True, kw_only=True):
+    """The files from which Compose has created a container, at `created_at` (seconds since 1970)."""
+
+    project: str
+    folder: str
+    files: tuple[str, ...]
+    env_files: tuple[str, ...] = ()
+    created_at: float = 0
+
+    def in_folder(self, folder: str) -> "ProjectSource":
+        """Return the files of the same names in another folder."""
+        files = tuple(file.removeprefix(f"{self.folder}/") for file in self.files)
+        env_files = tuple(file.removeprefix(f"{self.folder}/") for file in self.env_files)
+        return msgspec.structs.replace(self, folder=folder, files=files, env_files=env_files)
 
 
 class HostState(msgspec.Struct, frozen=True):
@@ -107,6 +128,21 @@ class Adoptions:
 
     def of_network(self, id: str) -> Adoption | None:
         return next((adoption for adoption in self.by_name.values() if adoption.network == id), None)
+
+
+class Inspections:
+    """The last inspection of each container of the host. `changed` is set with each new one."""
+
+    def __init__(self) -> None:
+        self.by_id: dict[str, Container] = {}
+        self.changed = asyncio.Event()
+
+    def put(self, id: str, container: "Container | None") -> None:
+        if container is None:
+            self.by_id.pop(id, None)
+        else:
+            self.by_id[id] = container
+        self.changed.set()
 
 
 class ExpectedAddresses:

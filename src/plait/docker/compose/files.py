@@ -16,8 +16,8 @@ from plait.manifest.text.nodes import MAX_DEPTH, Position
 from plait.model.checks import Invalid
 
 STANDARD_INPUT = Path("-")
-_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-_OVERRIDES = (
+USUAL_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+OVERRIDE_NAMES = (
     "compose.override.yml",
     "compose.override.yaml",
     "docker-compose.override.yml",
@@ -93,7 +93,8 @@ def _with_dot_env(folder: Path, variables: Mapping[str, str]) -> dict[str, str]:
 def files_in(folder: Path) -> list[Path]:
     """Return the files that Compose finds in a folder by itself."""
     main, overrides = (
-        [folder / name for name in names if os.path.exists(folder / name)] for names in (_NAMES, _OVERRIDES)
+        [folder / name for name in names if os.path.exists(folder / name)]
+        for names in (USUAL_NAMES, OVERRIDE_NAMES)
     )
     return main and [main[0], *overrides[:1]]
 

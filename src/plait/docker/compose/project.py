@@ -19,7 +19,7 @@ DEFAULT = "default"
 """The network of the services that name none."""
 _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 _NOTHING = Node(None, 0)
-_TRUTHS = TRUTHS | {"y": True, "n": False}
+COMPOSE_TRUTHS = TRUTHS | {"y": True, "n": False}
 
 RESET, OVERRIDE = "!reset", "!override"
 
@@ -74,18 +74,18 @@ class _ProjectReader:
         name = self._variables[_NAME_VARIABLE] = self._name(given, documents)
         services = networks = _NOTHING
         for file, document in documents:
-            place, sections = _place(file, document), _fields(document)
+            place, sections = _place(file, document), fields_of(document)
             if (include := sections.get("include", _NOTHING)).value:
                 raise place.below("include", include).error(
                     "other projects are not read",
                     "run \"docker compose --profile '*' config | plait docker override -f -\"",
                 )
             own = self._section(document, "services", place)
-            extended = {key: self._extended(file, document, key, depth=0) for key in _fields(own)}
-            present = {key: node for key, node in extended.items() if _fields(own)[key].tag != RESET}
+            extended = {key: self._extended(file, document, key, depth=0) for key in fields_of(own)}
+            present = {key: node for key, node in extended.items() if fields_of(own)[key].tag != RESET}
             services = joined(cleared(services, own), Node({} if own.tag == RESET else present, 0))
             networks = merged(networks, self._networks(document, place))
-        return self._assembled(name, _fields(services), _fields(networks))
+        return self._assembled(name, fields_of(services), fields_of(networks))
 
     def _parsed(self, file: Path) -> list[Node]:
         if file not in self._documents:
@@ -107,7 +107,7 @@ class _ProjectReader:
         raise Invalid(f"the folder {str(self._sources.folder)!r} gives no project name", "say --project-name")
 
     def _section(self, document: Node, name: str, place: Position) -> Node:
-        section = _fields(document).get(name, _NOTHING)
+        section = fields_of(document).get(name, _NOTHING)
         place = place.below(name, section)
         for key, node in _mapping(section, place).items():
             _mapping(node, place.below(key, node))
@@ -115,7 +115,7 @@ class _ProjectReader:
 
     def _extended(self, file: Path, document: Node, key: str, *, depth: int) -> Node:
         """Return a service over the one that it extends."""
-        service = _fields(_fields(document)["services"])[key]
+        service = fields_of(fields_of(document)["services"])[key]
         place = Position(_shown(file), service.line, f"services.{key}")
         own, extends = self._service(service, place), _mapping(service, place).get("extends", _NOTHING)
         if extends.value is None or extends.tag == RESET:
@@ -129,13 +129,13 @@ class _ProjectReader:
         if other:
             file = Path(os.path.normpath((file.parent if depth else self._sources.folder) / other))
         for candidate in self._parsed(file) if other else [document]:
-            if base in _fields(_fields(candidate).get("services", _NOTHING)):
+            if base in fields_of(fields_of(candidate).get("services", _NOTHING)):
                 return merged(self._extended(file, candidate, base, depth=depth + 1), own)
         raise place.error(f"{_shown(file)} has no service {base!r}", "correct the name")
 
     def _service(self, service: Node, place: Position) -> Node:
         """Return the fields about networks, each in the one form in which it is merged."""
-        dns, networks = (_fields(service).get(each, _NOTHING) for each in ("dns", "networks"))
+        dns, networks = (fields_of(service).get(each, _NOTHING) for each in ("dns", "networks"))
         servers = dns.value if isinstance(dns.value, list) else [dns][: dns.value is not None]
         checked = [self._text(each, place.below("dns", each)) for each in servers]
         place_of_networks = place.below("networks", networks)
@@ -156,10 +156,10 @@ class _ProjectReader:
 
     def _networks(self, document: Node, place: Position) -> Node:
         section = self._section(document, "networks", place)
-        for key, network in _fields(section).items():
+        for key, network in fields_of(section).items():
             at = Position(place.file, network.line, f"networks.{key}")
             ipam, options, external = (
-                _fields(network).get(each, _NOTHING) for each in ("ipam", "driver_opts", "external")
+                fields_of(network).get(each, _NOTHING) for each in ("ipam", "driver_opts", "external")
             )
             for each in ("name", "driver", "enable_ipv4"):
                 self._field(network, each, at)
@@ -169,12 +169,16 @@ class _ProjectReader:
                 self._field(options, each, at.below("driver_opts", options))
             if not isinstance(external.value, dict):
                 truth = self._value(self._field(network, "external", at))
-                if external.value is not None and external.tag != RESET and truth.lower() not in _TRUTHS:
+                if (
+                    external.value is not None
+                    and external.tag != RESET
+                    and truth.lower() not in COMPOSE_TRUTHS
+                ):
                     raise at.below("external", external).error(f"{truth!r} is neither true nor false")
         return section
 
     def _field(self, of: Node, name: str, place: Position) -> Node:
-        node = _fields(of).get(name, _NOTHING)
+        node = fields_of(of).get(name, _NOTHING)
         return self._text(node, place.below(name, node))
 
     def _text(self, node: Node, place: Position) -> Node:
@@ -197,8 +201,8 @@ class _ProjectReader:
     ) -> ComposeProject:
         found = {}
         for key, service in services.items():
-            fields = _fields(service)
-            named = tuple(_fields(fields.get("networks", _NOTHING)))
+            fields = fields_of(service)
+            named = tuple(fields_of(fields.get("networks", _NOTHING)))
             has_mode = bool(self._value(fields.get("network_mode", _NOTHING)))
             servers = fields.get("dns", _NOTHING).value
             dns = {_written(each): self._value(each) for each in servers} if isinstance(servers, list) else {}
@@ -219,19 +223,22 @@ class _ProjectReader:
 
     def _network(self, default_name: str, network: Node) -> ComposeNetwork:
         name, driver, ipam, options, external = (
-            _fields(network).get(each, _NOTHING)
+            fields_of(network).get(each, _NOTHING)
             for each in ("name", "driver", "ipam", "driver_opts", "external")
         )
-        pools = _fields(ipam).get("config", _NOTHING).value
+        pools = fields_of(ipam).get("config", _NOTHING).value
         return ComposeNetwork(
             name=self._value(name) or default_name,
-            is_external=isinstance(external.value, dict) or _TRUTHS.get(self._value(external).lower(), False),
+            is_external=isinstance(external.value, dict)
+            or COMPOSE_TRUTHS.get(self._value(external).lower(), False),
             driver=self._value(driver),
-            ipam_driver=self._value(_fields(ipam).get("driver", _NOTHING)),
-            options={key: _written(node) for key, node in _fields(options).items()},
-            has_ipv4=_TRUTHS.get(self._value(_fields(network).get("enable_ipv4", _NOTHING)).lower(), True),
+            ipam_driver=self._value(fields_of(ipam).get("driver", _NOTHING)),
+            options={key: _written(node) for key, node in fields_of(options).items()},
+            has_ipv4=COMPOSE_TRUTHS.get(
+                self._value(fields_of(network).get("enable_ipv4", _NOTHING)).lower(), True
+            ),
             pool_keys=frozenset(
-                key for pool in (pools if isinstance(pools, list) else ()) for key in _fields(pool)
+                key for pool in (pools if isinstance(pools, list) else ()) for key in fields_of(pool)
             ),
         )
 
@@ -252,7 +259,7 @@ def _written(node: Node) -> str:
     return node.value if isinstance(node.value, str) else ""
 
 
-def _fields(node: Node) -> dict[str, Node]:
+def fields_of(node: Node) -> dict[str, Node]:
     return node.value if isinstance(node.value, dict) else {}
 
 
@@ -262,7 +269,7 @@ def _mapping(node: Node, place: Position) -> dict[str, Node]:
         raise place.error(
             "this is a text or a list", "write a mapping, with a line 'NAME: ...' for each entry"
         )
-    return _fields(node)
+    return fields_of(node)
 
 
 def merged(former: Node, later: Node) -> Node:

@@ -254,6 +254,7 @@ class ContainerFollower:
             *self._health.ids,
             *self._refused.losses,
             *self._roster.entries,
+            *self._networks.inspections.by_id,
         }:
             self._inspect_later(id)
         self._queue.add("", self._keep_in)
@@ -296,6 +297,7 @@ class ContainerFollower:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 container = await self._engine.container(id)
             self._health.note(id, container)
+            self._networks.inspections.put(id, container)
             await self._leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
             if refusal := self._refused.follow(id, container):

@@ -22,7 +22,7 @@ none. Source: moby, daemon/libnetwork/ipams/remote and netutils.InferReservedNet
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import nullcontext
 from functools import partial
@@ -31,7 +31,7 @@ import msgspec
 
 from plait.agent.frontend import Site
 from plait.agent.replica.records import NeedsStore
-from plait.docker.adoption.records import Adoptions, ExpectedAddresses
+from plait.docker.adoption.records import Adoptions, ExpectedAddresses, Inspections
 from plait.docker.driver.protocol import DOCKERS_OWN, NetworkRequest, Pool, PoolRequest
 from plait.frontends.engines import options
 from plait.frontends.engines.labels import is_ours
@@ -146,6 +146,9 @@ class DockerNetworks:
         self.held: Collection[str] = ()
         """The ids of a swarm's networks, which stay while Docker has no task in them."""
         self._creating_for_swarm = asyncio.Lock()
+        self.inspections = Inspections()
+        self.after_removal: Callable[[str, DockerNetwork | None], Awaitable[None]] | None = None
+        """Gets a removed network's id and record, while Docker waits."""
         self.names: dict[str, str] = {}
         """Ids of all networks that Docker has, also of other drivers, by its names for them."""
         self.mislabelled: dict[str, str] = {}
@@ -338,9 +341,15 @@ class DockerNetworks:
 
         Raises StoreError.
         """
-        if await self.find(id) is not None and id not in self.held:
-            self._own.records.change({keys.docker(self._host, id): None})
-            await self._own.stored()
+        if (docker := await self.find(id)) is not None and id not in self.held:
+            await self.forget(id)
+        if self.after_removal is not None:
+            await self.after_removal(id, docker)
+
+    async def forget(self, id: str) -> None:
+        """Remove a Docker network's record, which frees the ids of its pools."""
+        self._own.records.change({keys.docker(self._host, id): None})
+        await self._own.stored()
 
     async def _release_network(self, intent: Intent, docker: DockerNetwork) -> None:
         if docker.is_made and self.adoptions.of_network(docker.network) is None:

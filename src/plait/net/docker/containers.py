@@ -244,6 +244,10 @@ class Container(EngineObject, frozen=True, kw_only=True):
         return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
 
     @property
+    def has_dockers_socket(self) -> bool:
+        return any(mount.source.endswith("docker.sock") for mount in self.mounts or ())
+
+    @property
     def has_net_admin(self) -> bool:
         added = {name.upper().removeprefix("CAP_") for name in self.host_config.cap_add or ()}
         return self.host_config.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))

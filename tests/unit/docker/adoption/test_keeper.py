@@ -324,6 +324,7 @@ async def test_a_removed_network_is_restored_even_with_a_full_disk(server):
 @on_server
 async def test_a_bridge_that_a_user_has_created_in_its_place_is_reported_and_stays(server):
     await server.call("adopt", adoption(former=None))
+    server.docker.create("stopped", {}, ("shop",))
     once_before(server, "create plait shop", lambda: server.docker.add_network("shop", "172.21.0.0/27"))
     await server.docker.remove_network("shop")
     await server.settle(5)
