@@ -4,6 +4,7 @@ import json
 import random
 import re
 import shutil
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,9 +12,11 @@ from typing import Any
 
 import pytest
 
-from plait.docker.traefik.options import ROOT, Named, Numbered, Option, Section, Value
+from plait.docker.traefik.options import OF_PROVIDER, ROOT, Named, Numbered, Option, Section, Value
 
 TRAEFIK = shutil.which("traefik") or shutil.which("traefik", path=Path(sys.prefix, "traefik/bin"))
+ALL_TRAEFIKS = [TRAEFIK, *map(str, sorted(Path(sys.prefix).glob("traefik-*/bin/traefik")))]
+"""The current one, and the other releases of `make proxies`."""
 needs_traefik = pytest.mark.skipif(TRAEFIK is None, reason="Traefik is not installed: see `make proxies`")
 
 RIGHT = {
@@ -25,6 +28,11 @@ RIGHT = {
     Value.ANYTHING: ("a,b", "true"),
 }
 WRONG = ("yes", "", "1.5", "1d", "9" * 19, "9999999h", " 1", "٣", "false")
+
+
+def version_of(program: str) -> tuple[int, ...]:
+    shown = subprocess.check_output([program, "version"], text=True)
+    return tuple(map(int, re.search(r"(\d+)\.(\d+)\.(\d+)", shown).groups()))
 
 
 def all_labels(name: str, option: Option = ROOT, label: str = "traefik") -> Iterator[tuple[str, Value]]:
@@ -62,6 +70,43 @@ def random_labels(chance: random.Random, name: str) -> dict[str, str]:
             case 5 | 6:
                 rest = rest.replace(name, f"{name}b")
         labels[f"traefik.{rest}"] = value
+    return labels
+
+
+def guarded_site(chance: random.Random, name: str) -> dict[str, str]:
+    """Return the labels of a site that may have a password, a zone, and mistakes of any shape."""
+    labels = {"traefik.enable": "true", "zone": chance.choice(("", "", "public", "private", "Lab-7"))}
+    if chance.random() < 0.8:
+        labels[f"traefik.http.routers.{name}.rule"] = f"Host(`{name}`)"
+    if chance.random() < 0.5:
+        labels[f"traefik.http.routers.{name}.middlewares"] = f"{name}-auth"
+        labels[f"traefik.http.middlewares.{name}-auth.basicauth.users"] = "ann:secret"
+    # No router uses these middlewares, so that Traefik sends no request to a random address.
+    unused = [entry for entry in all_labels(name) if ".middlewares." in entry[0]]
+    plugins = [entry for entry in unused if ".plugin." in entry[0]]
+    of_provider = [entry for entry in all_labels("default", OF_PROVIDER) if "stores" not in entry[0]]
+    for _ in range(chance.randrange(3)):
+        label, kind = chance.choice(chance.choice((unused, unused, plugins, of_provider)))
+        labels[label] = chance.choice(RIGHT[kind])
+    label = chance.choice([label for label in labels if label != "zone"])
+    words = label.split(".")
+    at = chance.randrange(len(words))
+    match chance.randrange(12):
+        case 0:
+            words[0] = "Traefik"
+        case 1:
+            words[at] = words[at].upper()
+        case 2:
+            words[at] += "d"
+        case 3:
+            words[at] = words[at].partition("[")[0] + "[0]"
+        case 4:
+            del words[at]
+        case 5:
+            del words[-1]
+        case 6:
+            labels[label] = chance.choice(WRONG)
+    labels[".".join(words)] = labels.pop(label) if chance.random() < 0.7 else labels[label]
     return labels
 
 

@@ -8,13 +8,15 @@ from pathlib import Path
 import pytest
 from tests.support.ports import free_port
 from tests.unit.docker.server import Server, on_server
+from tests.unit.docker.test_traefik_settings import ENDPOINT, traefik_process
 
-from plait.docker.traefik import provider
+from plait.docker.traefik import provider, settings
 from plait.model.codec import encode
-from plait.model.entities import Endpoint, Network
+from plait.model.entities import Endpoint, Network, Port
 from plait.model.grants import Confinement
-from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport
-from plait.model.view.records import Change
+from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport, alias_of
+from plait.model.view.records import Attachment, Change
+from plait.net.docker.engine import DockerEngine
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.reads import read_below
@@ -40,6 +42,21 @@ def listeners(monkeypatch) -> dict[str, socket.socket]:
     monkeypatch.setattr(provider, "to_its_end", without_thread)
     monkeypatch.setattr(provider.dockerd, "running", lambda shared: None)
     return opened
+
+
+@pytest.fixture(autouse=True)
+def process(monkeypatch, tmp_path) -> Path:
+    """Traefik's folder in /proc. Its namespace ends with the file `ns/net`."""
+    monkeypatch.setattr(settings, "PROCESSES", tmp_path)
+    monkeypatch.setattr(provider, "_path_of", lambda place: linked(tmp_path / Path(place.namespace).name))
+    folder = traefik_process(tmp_path)
+
+    def linked(namespace: Path) -> Path:
+        if not namespace.is_symlink():
+            namespace.symlink_to(folder / "ns/net")
+        return namespace
+
+    return folder
 
 
 async def provide(server: Server) -> Network:
@@ -73,6 +90,8 @@ def announce_blog(server: Server, network: Network, *names: str) -> None:
 
 
 async def fetch(server: Server, port: int, method: str = "GET") -> str:
+    for number, own in enumerate(server.agent.engine.view.all(Port), 1):  # The model has no switch.
+        server.agent.engine.change([Change(Attachment, own.id, Attachment(port=own.id, ofport=number))])
     with socket.create_connection(("127.0.0.1", port)) as client:
         client.sendall(f"{method} / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
         answer = b""
@@ -117,7 +136,7 @@ async def test_labels_that_exceed_a_report_are_left_out_and_reported(server, mon
 
 
 @on_server
-async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefik(server, listeners):
+async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefik(server, listeners, process):
     await provide(server)
     await server.run("web", "front", labels=LABELS)
     port = await start_traefik(server)
@@ -128,6 +147,8 @@ async def test_routes_are_only_read_and_only_at_the_loopback_of_a_running_traefi
     assert (await fetch(server, port, "DELETE")).startswith("HTTP/1.1 405")
     await server.docker.stop(traefik)
     await server.settle()
+    (process / "ns/net").unlink()
+    await server.settle(3)
     assert listener.fileno() == -1
 
 
@@ -193,3 +214,88 @@ async def test_a_traefik_asks_only_for_the_labels_of_its_own_networks(server):
     assert await read_below(server.intent.store, TraefikReport, keys.traefik("h1")) == [
         TraefikReport(networks=(front.id,))
     ]
+
+
+def constrain(process: Path, text: str = "!Label(`zone`,`private`)") -> None:
+    (process / "cmdline").write_text(f"traefik\0{ENDPOINT}\0--providers.docker.constraints={text}\0")
+
+
+@on_server
+async def test_constraints_select_this_hosts_containers_and_ask_for_only_their_labels(server, process):
+    constrain(process)
+    await provide(server)
+    port = await start_traefik(server)
+    await server.run("shop", "front", labels=LABELS | {"token": "hidden"})
+    await server.run("admin", "front", labels=LABELS | {"zone": "private"})
+    answer = await fetch(server, port)
+    assert ("shop" in answer, "admin" in answer, server.status()) == (True, False, "ok")
+    await server.settle()
+    (own,) = await read_below(server.intent.store, TraefikReport, keys.traefik("h1"))
+    assert (own.tested, {offer.tested for offer in own.offers}) == (
+        ("zone",),
+        {(("zone", ""),), (("zone", "private"),)},
+    )
+
+
+@on_server
+async def test_a_container_whose_tested_labels_have_not_arrived_has_no_routes(server, process):
+    constrain(process)
+    front, port = await provide(server), await start_traefik(server)
+    public, private = (("zone", "public"),), (("zone", "private"),)
+    await report(
+        server, "h2", offers=(TraefikOffer(OF_BLOG.alias, (front.id,), OF_BLOG, public, alias_of(public)),)
+    )
+    announce_blog(server, front, OF_BLOG.alias, alias_of(public))
+    assert BLOG_URL in await fetch(server, port)
+    announce_blog(server, front, OF_BLOG.alias, alias_of(private))
+    assert BLOG_URL not in await fetch(server, port)
+    assert "h2 has not shared its label zone" in server.status()
+
+
+@on_server
+async def test_constraints_that_cannot_be_read_give_no_routes_and_a_fault(server, process):
+    constrain(process, "Tag(`public`)")
+    await provide(server)
+    await server.run("shop", "front", labels=LABELS)
+    answer = await fetch(server, await start_traefik(server))
+    assert (answer[:12], answer[-4:]) == ("HTTP/1.1 200", "\r\n{}")
+    assert "its constraints can't be read at 'Tag(" in server.status()
+
+
+@pytest.mark.parametrize(
+    ("version", "is_known"), [("", False), (":2.9", False), (":v3.6.24", False), (":3.7", True)]
+)
+@on_server
+async def test_an_option_of_a_later_traefik_costs_only_its_containers_routes(server, version, is_known):
+    await provide(server)
+    await server.run("traefik", "front", labels={"plait.traefik": f"{(port := free_port())}{version}"})
+    await server.run("wiki", "front", labels=LABELS)
+    await server.run(
+        "newer", "front", labels=LABELS | {"traefik.http.middlewares.d.forwardauth.authSigninURL": "a"}
+    )
+    answer = await fetch(server, port)
+    assert ("wiki" in answer, "newer" in answer) == (True, is_known)
+    assert ("authSigninURL needs Traefik 3.7.0" in server.status()) != is_known
+    assert ("before 2.11" in server.status()) == (version == ":2.9")
+
+
+@pytest.mark.parametrize("agent", ["runs", "is stopping", "has restarted"])
+@on_server
+async def test_a_traefik_that_has_left_plaits_networks_gets_an_answer_without_routes(server, agent):
+    await provide(server)
+    task, port = server.agent.tasks[-1], await start_traefik(server)
+    (traefik,) = server.docker.containers.values()
+    await server.run("shop", "front", labels=LABELS)
+    assert "shop" in await fetch(server, port)
+    await DockerEngine.at("docker.sock").disconnect("front", traefik.id)
+    await server.settle()
+    if agent != "runs":
+        server.agent.tasks.remove(task)
+        task.cancel()
+    if agent == "has restarted":
+        await server.settle(10)
+        site = dataclasses.replace(server.site, ask_docker=None)
+        server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
+    await server.settle()
+    answer = await fetch(server, port)
+    assert (answer[:12], answer[-4:]) == ("HTTP/1.1 200", "\r\n{}")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tests.support.traefik import random_labels
 
 from plait.diagnose.bundle.redaction import Redactor
-from plait.docker.traefik.routes import Server, configuration, refusals
+from plait.docker.traefik.routes import Dialect, Server, configuration, refusals
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, NetworkFacts, plan
 from plait.intent.ports.port_spec import MAX_ALIASES
@@ -68,6 +68,9 @@ def test_traefik_gets_no_default_router_that_leads_back_to_it() -> None:
         ("http.routers.a.entrypoint=web", "a.entrypoint is unknown: did you mean entrypoints?"),
         ("http.routers.a.priority=high", "a.priority is 'high': write a whole number"),
         ("http.middlewares.a.headers=true", "a.headers takes no value"),
+        ("docker.netwrok=a", "did you mean network?"),
+        ("enabled=false", "traefik.enabled is unknown"),
+        ("tls.stores.default.cert=a", "default.cert is unknown"),
         ("http.routers..rule=x", "can't be read"),
         ("tcp.routers.a.tls=true", "add the label traefik.tcp.routers.a.rule"),
     ],
@@ -107,7 +110,7 @@ def test_only_a_ready_container_has_the_alias_of_its_labels(readiness: Readiness
     assert (labelled().alias in aliases) == (readiness is Readiness.READY)
 
 
-@pytest.mark.parametrize("text", ["", "true", "0", "65536", "٨٠", ":8099"])
+@pytest.mark.parametrize("text", ["", "true", "0", "65536", "٨٠", ":8099", "8099:80", "8099:latest"])
 def test_traefik_s_own_label_needs_a_port(text: str) -> None:
     with pytest.raises(Invalid, match="name a port that is free in the container"):
         labels.read({"plait.traefik": text})
@@ -116,3 +119,31 @@ def test_traefik_s_own_label_needs_a_port(text: str) -> None:
 def test_a_support_bundle_has_a_host_s_other_reports_but_no_labels() -> None:
     kept, _ = Redactor(()).records({keys.traefik("h1"): b"{}", keys.standby("h1"): b""})
     assert list(kept) == [keys.standby("h1")]
+
+
+def test_a_capital_in_a_labels_first_word_costs_the_containers_routes() -> None:
+    capital = TraefikLabels.of("caps", {"Traefik.http.routers.caps.middlewares": "auth"}, [80])
+    assert "label Traefik.http.routers.caps.middlewares" in str(*refusals(capital))
+    assert [*http_of(capital, labelled())["routers"]] == ["blog"]
+
+
+@pytest.mark.parametrize(
+    ("label", "lacking", "having"),
+    [
+        ("http.middlewares.a.contenttype=true", (2, 11, 53), (3, 0, 0)),
+        ("http.middlewares.a.forwardauth.maxResponseBodySize=1", (3, 6, 8), (2, 11, 38)),
+        ("tcp.services.a.loadbalancer.healthcheck.port=1", (3, 5, 6), (3, 6, 0)),
+    ],
+)
+def test_an_option_needs_the_release_that_has_added_it(label, lacking, having) -> None:
+    assert "needs Traefik" in str(*refusals(labelled(label), Dialect(lacking)))
+    assert not refusals(labelled(label), Dialect(having))
+
+
+def test_the_docker_providers_default_rule_applies_or_the_container_has_no_routes() -> None:
+    def document(rule: str) -> bytes:
+        return configuration([Server(labelled(), "10.0.0.1")], Dialect(default_rule=rule)).document
+
+    assert b"Host(`blog.example.com`)" in document("Host(`{{ normalize .Name }}.example.com`)")
+    assert document('Host(`{{ index .Labels "site" }}`)') == b"{}"
+    assert b"routers" not in document("")

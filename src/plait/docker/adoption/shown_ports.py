@@ -5,6 +5,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from plait.docker.adoption.checks import bindings
 from plait.docker.adoption.facts import Server
 from plait.docker.adoption.plan import Finding
+from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import refusals
 from plait.frontends.engines import options
 from plait.frontends.engines.labels import TRAEFIK
@@ -22,6 +24,7 @@ from plait.model.messages import Message, remedy_of
 from plait.net.docker.containers import Container
 
 _NOT_BY_DEFAULT = re.compile(r"providers.docker.exposedbydefault=(false|f|0)$", re.IGNORECASE)
+_CONSTRAINTS = re.compile(r"providers.docker.constraints=(.*)", re.IGNORECASE | re.DOTALL)
 
 
 class Need(NamedTuple):
@@ -102,6 +105,10 @@ def _of_route(container: Container, ports: Sequence[int], proxy: Container) -> I
         traefik.option(container.labels, "enable") or any(map(_NOT_BY_DEFAULT.search, settings))
     ):
         return
+    for constraints in filter(None, map(_CONSTRAINTS.search, settings)):
+        with suppress(Invalid):
+            if not Constraints(constraints[1]).admit(container.labels):
+                return
     labels = traefik.TraefikLabels.of(container.name, container.labels, ports)
     known = set(map(str, refusals(labels)))
     for error in (error for error in refusals(replace(labels, port=None)) if str(error) not in known):

@@ -36,9 +36,15 @@ def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Re
     member = read_member(container.name, container.labels, of_service)
     if traefik.is_enabled(own := container.labels):
         exposed, is_proxy = container.exposed_tcp_ports, labels.TRAEFIK in own
+        others = sorted(label for label in own.items() if not traefik.is_traefiks(label[0]))
         member = replace(
-            member, traefik=traefik.TraefikLabels.of(member.name, own, exposed, is_proxy=is_proxy)
+            member,
+            traefik=traefik.TraefikLabels.of(member.name, own, exposed, is_proxy=is_proxy),
+            other_labels=tuple(others),
         )
+    if labels.TRAEFIK in own:
+        version = traefik.version_in(own[labels.TRAEFIK].partition(":")[2], container.config.image, own)
+        member = replace(member, traefik_version=version)
     return replace(
         member,
         id=container.id,

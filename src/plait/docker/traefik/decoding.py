@@ -10,9 +10,18 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from plait.docker.traefik.options import ROOT, Named, Numbered, Option, Section, Value
+from plait.docker.traefik.options import (
+    OF_PROVIDER,
+    ROOT,
+    Named,
+    Numbered,
+    Option,
+    Section,
+    Value,
+    first_version,
+)
 from plait.model.checks import Invalid
-from plait.model.traefik import FALSE, TRUE
+from plait.model.traefik import FALSE, TRUE, Version
 from plait.model.typos import misspelt
 
 Tree = dict[str, Any]
@@ -20,7 +29,8 @@ Tree = dict[str, Any]
 
 LONGEST_NAME = 250
 _MOST_WORDS = 32
-_PREFIXES = tuple(f"traefik.{protocol}" for protocol in ROOT.options)
+_PREFIXES = tuple(f"traefik.{word}" for word in (*ROOT.options, "enable", "docker.", "tls.stores.default"))
+_ALL = Section({**ROOT.options, **OF_PROVIDER.options})
 _WORD = re.compile(rf"([^][]{{1,{LONGEST_NAME}}})(\[[0-9]{{1,9}}\])?")
 _NUMBER = re.compile(r"[-+]?[0-9]{1,19}")
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
@@ -48,19 +58,41 @@ class _Node:
             child.switch_off()
 
 
-def decode(labels: Iterable[tuple[str, str]]) -> Tree:
+def decode(labels: Iterable[tuple[str, str]], version: Version) -> Tree:
     """Return the routers, middlewares and services in labels, by protocol. Raises Invalid."""
     root = _Node("traefik", "traefik")
     for label, value in labels:
         if label.lower().startswith(_PREFIXES):
             _add(root, label, value)
-    return _options(root, ROOT)
+    tree = _options(root, _ALL)
+    _check_version(root, _ALL, "", version)
+    return {protocol: options for protocol, options in tree.items() if protocol in ROOT.options}
+
+
+def _check_version(node: _Node, option: Option, path: str, version: Version) -> None:
+    """Raise Invalid for an option that this Traefik lacks. `path` has no names that the user chooses."""
+    first = first_version(path, version[0])
+    if node.value or not node.children:
+        first = max(first, first_version(f"{path}=", version[0]))
+    if first > version:
+        release = ".".join(map(str, first))
+        raise Invalid(
+            f"label {node.label} needs Traefik {release}",
+            f"remove it, upgrade Traefik, or name its real version, as in plait.traefik=8099:v{release}",
+        )
+    for name, child in node.children.items():
+        if isinstance(option, Section):
+            _check_version(child, option.options[name], f"{path}.{name}", version)
+        elif isinstance(option, Named | Numbered):
+            _check_version(child, option.entry, path, version)
 
 
 def _add(node: _Node, label: str, value: str) -> None:
     words = [_WORD.fullmatch(word) for word in label.split(".")[1:]]
     if not all(words) or len(words) > _MOST_WORDS or not label.isprintable():
         raise Invalid(f"label {label[:200]!r} can't be read", "write it like traefik.http.routers.NAME.rule")
+    if not label.startswith("traefik."):
+        raise Invalid(f"label {label} has a capital in its first word", "begin it with traefik")
     if _SEPARATOR in value:
         raise Invalid(f"label {label} has the character {_SEPARATOR}", "remove it")
     for name in (name for word in words if word for name in word.groups() if name):

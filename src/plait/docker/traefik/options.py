@@ -3,6 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import cache
+
+from plait.model.traefik import OLDEST, Version
 
 
 class Value(Enum):
@@ -203,3 +206,47 @@ ROOT = _section(
         services=Named(_section(loadBalancer=_section(server=_section("port")))),
     ),
 )
+
+OF_PROVIDER = _section(
+    flag="enable",
+    docker=_section("network", flag="lbSwarm allowNonRunning"),
+    tls=_section(
+        stores=Named(
+            _section(defaultGeneratedCert=_section("resolver", domain=_section("main", texts="sans")))
+        )
+    ),
+)
+"""These give no routes, but the Docker provider refuses a container for a mistake in them, too."""
+
+_ADDED: dict[Version, str] = {
+    (3, 0, 0): "circuitBreaker.responseCode compress.includedContentTypes grpcWeb ruleSyntax server.weight "
+    "forwardAuth.addAuthCookiesToResponse ipAllowList.rejectStatusCode healthCheck.mode healthCheck.status "
+    "cookie.maxAge server.tls tcp.services.loadBalancer.serversTransport contentType=",
+    (3, 0, 2): "compress.defaultEncoding",
+    (3, 1, 0): "headers.contentSecurityPolicyReportOnly",
+    (3, 2, 0): "compress.encodings forwardAuth.headerField ipStrategy.ipv6Subnet",
+    (3, 3, 0): "forwardAuth.forwardBody forwardAuth.maxBodySize forwardAuth.preserveLocationHeader "
+    "observability cookie.path",
+    (3, 4, 0): "errors.statusRewrites forwardAuth.preserveRequestMethod rateLimit.redis server.preservePath "
+    "server.url cookie.domain loadBalancer.strategy",
+    (3, 5, 0): "healthCheck.unhealthyInterval observability.traceVerbosity",
+    (3, 6, 0): "passiveHealthCheck tcp.services.loadBalancer.healthCheck docker.allowNonRunning",
+    (3, 6, 9): "forwardAuth.maxResponseBodySize",
+    (3, 6, 15): "errors.errorRequestHeaders",
+    (3, 7, 0): "encodedCharacters forwardAuth.authSigninURL retry.disableRetryOnNetworkError retry.status "
+    "retry.maxRequestBodyBytes retry.retryNonIdempotentMethod retry.timeout services.middlewares",
+}
+"""The ends of the paths that each release has added. With `=`: the section became a switch.
+
+Source: pkg/config/dynamic at each tag from 2.11.0 to 3.7.9.
+"""
+_BACKPORTS: dict[Version, Version] = {(3, 6, 9): (2, 11, 38), (3, 6, 15): (2, 11, 44)}
+_SINCE = {f".{end.lower()}": version for version, ends in _ADDED.items() for end in ends.split()}
+NEWEST = max(_ADDED)
+
+
+@cache
+def first_version(path: str, major: int) -> Version:
+    """Return the first release with an option like `.http.routers.rule`, for a Traefik of a major version."""
+    first = max((version for end, version in _SINCE.items() if path.endswith(end)), default=OLDEST)
+    return _BACKPORTS.get(first, first) if major == OLDEST[0] else first

@@ -13,9 +13,12 @@ from typing import NamedTuple
 import msgspec
 
 from plait.docker.traefik.decoding import LONGEST_NAME, Tree, decode
+from plait.docker.traefik.options import NEWEST
 from plait.model.checks import Invalid
-from plait.model.traefik import TraefikLabels
+from plait.model.traefik import TraefikLabels, Version
 
+USUAL_RULE = "Host(`{{ normalize .Name }}`)"
+_NAME_IN_RULE = re.compile(r"\{\{ *(?:normalize +\.Name|\.Name *\| *normalize) *\}\}")
 _NOT_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 """Traefik reads JSON as YAML, in which these need an escape. YAML has no escapes for surrogate pairs."""
 
@@ -39,6 +42,16 @@ class Server(NamedTuple):
     host: str = ""
 
 
+class Dialect(NamedTuple):
+    """The version of the Traefik that gets the routes, and its Docker provider's `defaultRule`."""
+
+    version: Version = NEWEST
+    default_rule: str = USUAL_RULE
+
+
+_USUAL = Dialect()
+
+
 class Configuration(NamedTuple):
     """`conflicts`: the names that it lacks by rule 1, with the containers that define them."""
 
@@ -46,22 +59,22 @@ class Configuration(NamedTuple):
     conflicts: dict[Name, list[str]]
 
 
-def refusals(labels: TraefikLabels) -> list[Invalid]:
+def refusals(labels: TraefikLabels, dialect: Dialect = _USUAL) -> list[Invalid]:
     """Return why a container's routes, or some of them, are left out."""
     of_routers: list[Invalid] = []
     try:
-        _definitions(Server(labels, ""), of_routers)
+        _definitions(Server(labels, ""), dialect, of_routers)
     except Invalid as error:
         return [error]
     return of_routers
 
 
-def configuration(servers: Iterable[Server]) -> Configuration:
+def configuration(servers: Iterable[Server], dialect: Dialect = _USUAL) -> Configuration:
     """Return the routes to these containers, without those that have `refusals`."""
     defined: dict[Name, list[tuple[Server, Tree]]] = {}
     for server in servers:
         with suppress(Invalid):
-            for name, options in _definitions(server, []).items():
+            for name, options in _definitions(server, dialect, []).items():
                 defined.setdefault(name, []).append((server, options))
     document: Tree = {}
     conflicts = {}
@@ -75,10 +88,10 @@ def configuration(servers: Iterable[Server]) -> Configuration:
     return Configuration(_NOT_YAML.sub(lambda match: f"\\u{ord(match[0]):04x}", text).encode(), conflicts)
 
 
-def _definitions(server: Server, refused: list[Invalid]) -> dict[Name, Tree]:
+def _definitions(server: Server, dialect: Dialect, refused: list[Invalid]) -> dict[Name, Tree]:
     """Return a container's definitions, and add its refused routers to `refused`. Raises Invalid."""
-    labels, tree = server.labels, decode(server.labels.labels)
-    if not 0 < len(labels.name) <= LONGEST_NAME or not labels.name.isprintable():
+    labels, tree = server.labels, decode(server.labels.labels, dialect.version)
+    if not re.fullmatch(rf"[\w-]{{1,{LONGEST_NAME}}}", labels.name):
         raise Invalid("its name is unfit for a router", f"choose one of at most {LONGEST_NAME} letters")
     served = [
         protocol for protocol in ("tcp", "udp") if {"routers", "services"} & set(tree.get(protocol, ()))
@@ -89,7 +102,7 @@ def _definitions(server: Server, refused: list[Invalid]) -> dict[Name, Tree]:
         section = tree.setdefault(protocol, {})
         for name, service in section.setdefault("services", {labels.name: {"loadbalancer": {}}}).items():
             _add_server(Name(protocol, "services", name), service, server)
-        section["routers"] = dict(_routers(protocol, section, labels, refused))
+        section["routers"] = dict(_routers(protocol, section, labels, dialect, refused))
     return {
         Name(protocol, kind, name): options
         for protocol, section in tree.items()
@@ -113,7 +126,7 @@ def _add_server(name: Name, service: Tree, server: Server) -> None:
 
 
 def _routers(
-    protocol: str, section: Tree, labels: TraefikLabels, refused: list[Invalid]
+    protocol: str, section: Tree, labels: TraefikLabels, dialect: Dialect, refused: list[Invalid]
 ) -> Iterator[tuple[str, Tree]]:
     first, *others = section["services"]
     # Only in its own providers does Traefik stop a default rule that leads back to Traefik.
@@ -122,7 +135,10 @@ def _routers(
         "routers", {labels.name: {}} if has_default and not others else {}
     ).items():
         if has_default and not router.get("rule"):
-            router["rule"] = f"Host(`{labels.name}`)"
+            router["rule"] = _NAME_IN_RULE.sub(lambda _: labels.name, dialect.default_rule)
+            if "{{" in router["rule"]:
+                remedy = f"add the label {Name(protocol, 'routers', name)}.rule"
+                raise Invalid("Plait can't fill in the Docker provider's defaultRule", remedy)
         if not others and not router.get("service"):
             router["service"] = first
         needed = ("service",) if protocol == "udp" else ("rule", "service")

@@ -25,7 +25,7 @@ from plait.model.checks import Invalid
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.services import Readiness
-from plait.model.traefik import TraefikLabels
+from plait.model.traefik import Labels, TraefikLabels, Version, alias_of
 
 REFUSED = "can't have what it asks for"
 
@@ -35,6 +35,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `readiness` None: it does not run. `unknown_filter`: why its security groups are not known.
     `swarm_service`: the name and the ports of the swarm's service that it is a task of.
+    `other_labels`: those besides `traefik`, which constraints may test. `traefik_version`: its own.
     """
 
     id: str = ""
@@ -46,6 +47,8 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     problems: tuple[str, ...] = ()
     swarm_service: ContainerSettings | None = None
     traefik: TraefikLabels | None = None
+    other_labels: Labels | None = None
+    traefik_version: Version | None = None
 
 
 class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -204,8 +207,10 @@ def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSet
 
 def _aliases(container: Container, names: Iterable[str], network: NetworkFacts) -> tuple[str, ...]:
     """Return a port's free names, and then those by which other hosts find its members for Traefik."""
-    ready = (member.traefik for member in container.members if member.readiness is Readiness.READY)
-    for_traefik = sorted({labelled.alias for labelled in ready if labelled})[: MAX_ALIASES - 1]
+    ready = [member for member in container.members if member.readiness is Readiness.READY]
+    of_routes = {member.traefik.alias for member in ready if member.traefik}
+    of_others = {alias_of(member.other_labels) for member in ready if member.other_labels is not None}
+    for_traefik = [*sorted(of_routes), *sorted(of_others)][: MAX_ALIASES - 1]
     free = free_names(names, network, *(member.settings for member in container.members))
     return (*free[: MAX_ALIASES - len(for_traefik)], *for_traefik)
 

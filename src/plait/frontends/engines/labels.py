@@ -32,6 +32,7 @@ from plait.model.entities import Port
 from plait.model.faults import Fault
 from plait.model.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
+from plait.model.traefik import VERSION
 from plait.model.typos import misspelt
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
@@ -244,9 +245,12 @@ def _read_routes(text: str) -> tuple[str, ...]:
 
 
 def _read_traefik(text: str) -> int:
-    if not re.fullmatch(r"\s*[0-9]{1,5}\s*", text) or not 0 < int(text) < 1 << 16:
-        raise Invalid(f"label {TRAEFIK} is {text!r}", "name a port that is free in the container, like 8099")
-    return int(text)
+    """Return the port of `PORT[:VERSION]`."""
+    found = re.fullmatch(rf"\s*([0-9]{{1,5}})(?::(?=v|[0-9]+\.){VERSION})?\s*", text)
+    if not found or not 0 < int(found[1]) < 1 << 16:
+        remedy = "name a port that is free in the container, like 8099, or with Traefik's version 8099:v3.7"
+        raise Invalid(f"label {TRAEFIK} is {text!r}", remedy)
+    return int(found[1])
 
 
 def _split_list(text: str) -> list[str]:

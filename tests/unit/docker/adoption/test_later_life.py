@@ -18,6 +18,7 @@ from plait.docker.adoption import definitions, facts
 from plait.docker.adoption.planner import deleting
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import RESERVATION
+from plait.frontends.engines.labels import parse_port
 from plait.intent import PortSpec, ServiceSpec
 from plait.intent.cluster.docker import write_docker
 from plait.model.applications import ApplicationService
@@ -161,7 +162,7 @@ async def add_use(server: Server, use: str) -> None:
         case "a":
             await intent.rules.add((await intent.groups.create("db")).id, Direction.INGRESS, cidr=PREFIX)
         case "service":
-            await intent.services.create(ServiceSpec(name="api", network="shop"))
+            await intent.services.create(ServiceSpec(name="api", network="shop", ports=[parse_port("80")]))
         case "application":
             placed = (ApplicationService(name="web", hosts=("h1",)),)
             await intent.applications.change("shop", lambda blank: replace(blank, services=placed))
@@ -300,7 +301,7 @@ async def test_a_network_that_has_returned_as_a_bridge_is_adopted_as_that_is(ser
         of_networks.clear()
     project.edit(**change)
     await project.up()
-    server.restart_agent()
+    server.start_agent()
     assert "adoption-lost" in await codes(server)
     await adopt(server)
     (after,) = await server.intent.networks.list()

@@ -47,6 +47,7 @@ def findings(*containers: Container, **settings):
         (ENABLED | {"traefik.http.services.a.loadbalancer.server.port": "80"}, {}, []),
         ({"traefik.enable": "false"}, {}, []),
         ({}, {}, [False]),
+        (ENABLED, {"Args": ["--providers.docker.constraints=Label(`zone`,`public`)"]}, []),
         ({}, {"Args": ["--providers.docker.exposedByDefault=false"]}, []),
     ],
 )
