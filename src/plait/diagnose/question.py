@@ -25,7 +25,7 @@ from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import PeerStates, RemotePrefix
 from plait.model.view.router_peers import gateway_hosts
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
 from plait.store.relations import ports_of_backends
@@ -68,7 +68,7 @@ class QuestionRecords:
 
     async def read(self, kind: type[E], record_keys: Iterable[str]) -> list[E]:
         """Return the records at these keys, without absent and unreadable ones."""
-        return list(readable(kind, await read_all(self.store, record_keys)))
+        return list(readable(kind, await screened.read(self.store, record_keys)))
 
     async def owner_of(self, subnet: str, address: str) -> str:
         """Return the id of the object that has claimed an address; "" if the address is free."""

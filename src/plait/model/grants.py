@@ -35,7 +35,7 @@ _REPLICA = r"([-_][0-9]+|[-_]run[-_][0-9a-f]+)?"
 class Grant(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The right to have containers in `networks` of a project, with these properties. All are names.
 
-    `names`: DNS names. `services`: load balancers. `sites`: HTTP routes. In the first two, `*` is any text.
+    `names`: DNS names. `services`: load balancers. `sites`: HTTP routes. The first two are for `is_among`.
     `workloads`: PROJECT/SERVICE of Compose, with the names that Compose gives and the groups that name it.
     `published`: [IP:]PORT/PROTO that its load balancers publish on all hosts. `domains`: labels
     `plait.domains`, whose groups managers create.
@@ -91,6 +91,7 @@ class NetworkGrant(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     services: tuple[str, ...] = ()
     ports: tuple[tuple[str, str], ...] = ()
     """The id and the MAC of each stored port, which no other confined host can then announce."""
+    project: str = DEFAULT_PROJECT
 
     def has_group(self, group: str) -> bool:
         return group in self.groups or group in self.added_groups
@@ -110,6 +111,7 @@ class Confinement(Entity, frozen=True, kw_only=True):
 
     `networks`: by their ids. `underlay_mtu_bytes`: the first that it has reported; None before that.
     `mesh_address`: its only address in the mesh; "" while it has none.
+    `address`: the public one at which managers last saw it, if any.
     """
 
     kind: ClassVar[str] = "confinement"
@@ -118,6 +120,7 @@ class Confinement(Entity, frozen=True, kw_only=True):
     networks: dict[str, NetworkGrant] = msgspec.field(default_factory=dict)
     underlay_mtu_bytes: int | None = None
     mesh_address: str = ""
+    address: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -160,8 +163,12 @@ def foreign_traffic(port: Port) -> str:
 
 
 def is_among(name: str, patterns: Iterable[str]) -> bool:
-    """Whether a name matches one of a grant's patterns, in any case."""
-    return " " not in name and any(fnmatchcase(name.lower(), pattern.lower()) for pattern in patterns)
+    """Whether a name matches one of a grant's patterns, in any case.
+
+    `*` and `?` match no dot, or `api*` would grant `api.example.com`, which Plait answers before the DNS.
+    """
+    with_its_dots = (pattern for pattern in patterns if pattern.count(".") == name.count("."))
+    return " " not in name and any(fnmatchcase(name.lower(), pattern.lower()) for pattern in with_its_dots)
 
 
 def _is_of_workload(name: str, workload: str) -> bool:

@@ -6,7 +6,7 @@ Rule 1: a host is unreachable ("lost") when two other hosts report it, or the on
 single host and no single broken path removes it from the others.
 Rule 2: a host overrules the report of each host that it names in `LiveHost.denies`.
 Rule 3: a host that takes no part in probes is never unreachable, because its agent would not deny a report.
-Rule 4: agents ignore the reports of confined hosts.
+Rule 4: agents and commands ignore the reports of confined hosts.
 """
 
 from collections.abc import Container, Iterable

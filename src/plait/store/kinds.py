@@ -10,11 +10,12 @@ from dataclasses import KW_ONLY, dataclass
 from enum import Flag, auto
 from functools import cache, cached_property, lru_cache
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from plait.model.applications import Application
 from plait.model.border import BorderReport
-from plait.model.codec import encode
+from plait.model.checks import Invalid
+from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
@@ -35,6 +36,30 @@ if TYPE_CHECKING:
 
 Records = dict[str, bytes]
 """Values by their keys."""
+Screen = Callable[[bytes, Confinement], bytes]
+"""Returns the part of a confined host's own record that counts (`screens.py`); b"" if none does."""
+E = TypeVar("E", bound=Entity)
+
+
+def screen_of(kind: type[E], believe: Callable[[E, Confinement], E | None]) -> Screen:
+    def screen(value: bytes, confinement: Confinement) -> bytes:
+        try:
+            record = believe(decode(kind, value), confinement)
+        except Invalid:
+            return b""
+        return b"" if record is None else encode(record)
+
+    return screen
+
+
+def whole_record(value: bytes, confinement: Confinement) -> bytes:
+    """The screen of a record that decides nothing about other hosts."""
+    return value
+
+
+def no_record(value: bytes, confinement: Confinement) -> bytes:
+    """The screen of a report about a duty that a confined host can't have."""
+    return b""
 
 
 class Trait(Flag):
@@ -89,6 +114,8 @@ class RecordKind:
     """The pattern of the record's id in a host's view, if agents read it into their views."""
     view_set: "KeyKind | None" = None
     """The set of a view that has all such records below one object (`model/view/kinds.py`)."""
+    screen: Screen | None = None
+    """A feature needs one for each record that hosts write among their own keys."""
 
     @cached_property
     def prefix(self) -> str:
@@ -224,6 +251,9 @@ _CORE = (
     RecordKind(keys.host.pattern, LOCAL | BUNDLED, LiveHost),
     RecordKind(keys.health.pattern, LOCAL | BUNDLED, Health),
     RecordKind(keys.held.pattern, LOCAL | BUNDLED, HeldHost),
+    RecordKind(keys.written.pattern, LOCAL | BUNDLED),
+    RecordKind(keys.epoch.pattern, LOCAL | BUNDLED),
+    RecordKind(keys.accepted.pattern, LOCAL | BUNDLED),
     RecordKind(keys.standby.pattern, LOCAL | BUNDLED),
     RecordKind(keys.traefik.pattern, LOCAL),
     RecordKind(keys.status.pattern, BUNDLED, PortStatus),

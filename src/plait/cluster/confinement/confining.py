@@ -24,7 +24,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.lookup.uses import uses_of
 from plait.model.dns_names import names_of_port
 from plait.model.docker import DockerNetwork
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import Port
 from plait.model.grants import (
     CONFINES,
     Grant,
@@ -37,7 +37,7 @@ from plait.model.grants import (
 from plait.model.membership import Admission, ClusterSettings, enforces_roles
 from plait.model.mesh import Encryption
 from plait.model.policy import CLOSED, PERSONAL
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Delete, Store, Write
 from plait.store.reads import read_below
 
@@ -53,7 +53,7 @@ async def check_cluster(store: Store) -> None:
             if settings
             else "run 'plait cluster init'",
         )
-    live = {host.name: host for host in decoded(LiveHost, (await reading.below(keys.HOSTS)).values())}
+    live = {host.name: host for host in await screened.live_hosts(store)}
     for member in decoded(Admission, (await reading.below(keys.ADMITTED)).values()):
         host = member.host
         is_able = CONFINES in live[host].abilities if host in live else not member.is_manager

@@ -8,10 +8,12 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from plait.cluster.confinement.reading import Reading
+from plait.model import checks
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
+from plait.model.domains import is_public
 from plait.model.entities import Entity, LiveHost, Network, Port, ReachMode
 from plait.model.grants import Confinement, Grant, NetworkGrant, is_among, joined
 from plait.model.membership import Admission
@@ -84,6 +86,7 @@ async def rights_of(store: Reading, host: str, own: Sequence[Grant]) -> Rights:
             added_groups=tuple(sorted(further - withdrawn)),
             withdrawn_groups=tuple(sorted(withdrawn)),
             ports=tuple(sorted((port.id, port.mac) for port in ports if port.network == id)),
+            project=grant.project,
             names=grant.names,
             workloads=grant.workloads,
             services=tuple(
@@ -108,7 +111,8 @@ async def confinement_writes(store: Reading, host: str) -> list[Write]:
     key, member = keys.confined(host), await store.find(Admission, keys.admitted(host))
     stored = await store.value(key)
     if member is not None and member.grants is not None:
-        wanted = (await rights_of(store, host, member.grants)).confinement
+        rights = await rights_of(store, host, member.grants)
+        wanted = replace(rights.confinement, address=_if_public(member.address))
     elif member is None and stored is not None:
         wanted = Confinement(host=host, mesh_address=await _mesh_address(store, host))
     else:
@@ -116,6 +120,12 @@ async def confinement_writes(store: Reading, host: str) -> list[Write]:
     # Managers of two versions must not overwrite each other for the fields that only one of them knows.
     is_current = any(replace(known, extra=()) == wanted for known in decoded(Confinement, [stored]))
     return [] if is_current else [Put(key, encode(wanted))]
+
+
+def _if_public(address: str) -> str:
+    with suppress(Invalid):
+        return str(checks.ip(address)) if is_public(address) else ""
+    return ""
 
 
 async def admission_writes(store: Reading, member: Admission) -> list[Write]:

@@ -18,8 +18,9 @@ from plait.diagnose.live.summaries import CORE_SUMMARIES, RecordLens, Summary, k
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import ANNEX_FLAGS, Entity, LiveHost, PortAnnex
+from plait.model.grants import Confinement
 from plait.model.reachability import HostReachability
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Change
 from plait.store.identity import HeldHost
 from plait.store.kinds import COPY, kind_at
@@ -102,14 +103,15 @@ class LiveCluster:
         self.revision = revision
         former: dict[str, Entity | None] = {}
         stale: set[str] = set()
-        for change in changes:
+        # Confinements come first, because they screen their hosts' records.
+        for change in sorted(changes, key=lambda change: not change.key.startswith(keys.CONFINED)):
             declared = kind_at(change.key)
             if declared is None or COPY in declared.traits or (kind := declared.type) is None:
                 continue  # No summary needs copies, claims or secrets.
             former.setdefault(change.key, self._records.pop(change.key, None))
             if change.value is not None:
                 with suppress(Invalid):
-                    record = decode(kind, change.value)
+                    record = decode(kind, self._believed(change.key, change.value))
                     # An annex has digests in place of its large and secret values.
                     self._records[change.key] = record.digested() if isinstance(record, PortAnnex) else record
             for key in self._note_host(change.key) if kind is LiveHost else (change.key,):
@@ -118,6 +120,11 @@ class LiveCluster:
                 stale.update(self._readers.get(key, ()))
         events = (self._refresh_row(key, former.get(key)) for key in stale)
         return sorted(filter(None, events), key=_event_order)
+
+    def _believed(self, key: str, value: bytes) -> bytes:
+        author = screened.author_of(key)
+        confinement = self._records.get(keys.confined(author)) if author else None
+        return screened.believed(key, value, confinement if isinstance(confinement, Confinement) else None)
 
     def _note_host(self, key: str) -> Iterable[str]:
         """Return the key of a host's changed record, and those of the hosts whose verdict may differ."""

@@ -14,14 +14,14 @@ from plait.diagnose.who.inside import Allowed, Traffic, TrafficFilter, addresses
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.lookup.uses import uses_of
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import Port
 from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.model.host_uplink import covers
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.model.view.routed_subnets import is_routed_by
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable
 
@@ -138,7 +138,7 @@ async def _ingress_paths(store: Store, stored: Stored, port: Port) -> AsyncItera
     )
     uplink = await find_host_uplink(store) if published else None
     uplinks = () if uplink is None else (uplink.id,)
-    living = list(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items)) if uplinks else []
+    living = await screened.live_hosts(store) if uplinks else []
     for publication in sorted(published, key=lambda publication: (publication.number, publication.protocol)):
         if publication.floating is not None:
             shared = (await store.get([keys.floating(publication.floating)])).items

@@ -16,7 +16,7 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DockerNetwork, NetworkDefinition
-from plait.model.entities import LiveHost, Network, Port, Subnet
+from plait.model.entities import Network, Port, Subnet
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import dockerd, inventory, links, namespaces
@@ -27,7 +27,7 @@ from plait.net.docker.selection import agents_engine
 from plait.net.host_uplink import link
 from plait.net.inventory import Inventory
 from plait.net.namespaces import NamespaceUnusable, output
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_below
 
@@ -237,7 +237,7 @@ async def read_cluster(store: Store, names: Collection[str] = ()) -> Cluster:
         own = [subnet for subnet in subnets if subnet.network == network.id]
         networks[network.id] = ClusterNetwork(network, own, docked, ports)
     groups = {(group.project, group.name) for group in await listing.groups(store, None)}
-    hosts = await read_below(store, LiveHost, keys.HOSTS)
+    hosts = await screened.live_hosts(store)
     addresses = [address for host in hosts for address in (host.vtep, *host.addresses)]
     return Cluster(networks, groups, addresses, await find_host_uplink(store) is not None)
 

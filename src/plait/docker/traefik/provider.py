@@ -45,8 +45,9 @@ from plait.net import dockerd
 from plait.net.http_server import HttpLimits, HttpRequest, HttpResponse, HttpServer
 from plait.net.namespaces import NoSuchNamespace, inside
 from plait.net.threads import to_its_end
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import MAX_COMMIT_BYTES, Delete, Put, StoreError
+from plait.store.reads import reported
 from plait.tasks import until_tick_s, wait_at_most
 
 if TYPE_CHECKING:
@@ -122,6 +123,7 @@ class TraefikProvider(Part):
         self._has_orphans = asyncio.Event()
         """A socket is open only for rule 3. No record changes when its container ends."""
         self._is_used = True
+        site.engine.on_dirty(self._confinements_changed, "confinement")
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -142,6 +144,10 @@ class TraefikProvider(Part):
             await asyncio.gather(*(wait_at_most(one.has_no_routes, _LAST_POLL_S) for one in orphans))
         finally:
             self._close(set(self._listening))
+
+    def _confinements_changed(self, _: object) -> None:
+        if self._is_used:
+            self._reconciler.queue.add("", self._share)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         """A container's record is a note, whose change names no key."""
@@ -197,9 +203,17 @@ class TraefikProvider(Part):
     # -- the store
 
     def _reports(self) -> dict[str, TraefikReport]:
-        hosts = sorted({key.partition("/")[0] for key in self._records.values(keys.HOST_REPORTS)})
-        reports = {host: self._records.find(TraefikReport, keys.traefik(host)) for host in hosts}
-        return {host: report for host, report in reports.items() if report is not None}
+        reports = {}
+        for rest, value in sorted(self._records.values(keys.HOST_REPORTS).items()):
+            host = rest.partition("/")[0]
+            if keys.HOST_REPORTS + rest == keys.traefik(host):
+                reports[host] = self._believed(host, value)
+        return reports
+
+    def _believed(self, host: str, report: bytes) -> TraefikReport:
+        view, key = self._site.engine.view, keys.traefik(host)
+        confinement = None if host == view.host else view.get(Confinement, host)
+        return reported(TraefikReport, key, screened.believed(key, report, confinement)) or TraefikReport()
 
     async def _share(self, _: str) -> bool:
         """Make the host's stored report equal to its containers' labels. Raises StoreError."""
@@ -339,13 +353,12 @@ class TraefikProvider(Part):
     def _offers_for(self, proxy: _Proxy, settings: "Settings") -> list[tuple[str, TraefikOffer]]:
         here = self._site.config.host
         offers = [(host, offer) for host, report in self._reports().items() for offer in report.offers]
-        offers += self._records.notes(_SERVED, list[tuple[str, TraefikOffer]]).get(proxy.name, ())
+        known = set(offers)
+        for host, served in self._records.notes(_SERVED, list[tuple[str, TraefikOffer]]).get(proxy.name, ()):
+            if (host, served) not in known:
+                remembered = self._believed(host, encode(TraefikReport(offers=(served,))))
+                offers += ((host, offer) for offer in remembered.offers)
         offers = [(host, offer) for host, offer in offers if host != here]
-        # A confined host's labels are granted by the alias that is their digest.
-        confined = self._site.engine.view.ids(Confinement)
-        offers = [
-            (host, one) for host, one in offers if host not in confined or one.alias == one.labels.alias
-        ]
         request = TraefikReport(networks=proxy.networks, tested=_tested(settings))
         return offers + [(here, offer) for offer in self._offers([request])]
 

@@ -1,7 +1,7 @@
 """The feature's keys. The kinds have no type, so that no event and no audit log decodes their values."""
 
 from plait.store import keys
-from plait.store.kinds import BUNDLED, LOCAL, NONE, RecordKind
+from plait.store.kinds import BUNDLED, LOCAL, NONE, RecordKind, whole_record
 
 RECEIVERS = keys.SECRETS + "alerts"
 """The `Receivers`."""
@@ -17,5 +17,5 @@ def outages_key(host: str) -> str:
 KINDS = (
     RecordKind(RECEIVERS, NONE),
     RecordKind(JOURNAL, LOCAL | BUNDLED),
-    RecordKind(outages_key("{host}"), LOCAL | BUNDLED),
+    RecordKind(outages_key("{host}"), LOCAL | BUNDLED, screen=whole_record),
 )

@@ -11,9 +11,8 @@ from plait.model import checks, spelling
 from plait.model.border import HAS_BORDER
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.entities import LiveHost
 from plait.model.mesh import MeshHost, endpoint
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Delete, PrefixUnchanged, Put, Store
 from plait.store.reads import decode_all, read_below, read_item
 
@@ -80,7 +79,7 @@ def _canonical(addresses: Sequence[str]) -> list[str]:
 
 async def _refuse_members(store: Store, addresses: Sequence[str]) -> None:
     owners: dict[str, str] = {}
-    for host in await read_below(store, LiveHost, keys.HOSTS):
+    for host in await screened.live_hosts(store):
         owners |= dict.fromkeys(host.vteps, host.name)
     for member in await read_below(store, MeshHost, keys.MESH):
         owners |= {endpoint(at)[0]: member.name for at in member.endpoints}

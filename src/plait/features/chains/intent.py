@@ -273,9 +273,11 @@ class Chains(NamedObjects[Chain]):
 
         Raises NotFound (group, function), Taken (name, position), InUse (function), IntentError, Invalid.
         """
-        await refuse_older_agents(self.store, CHAINS, "steer packets through chains")
+        await refuse_older_agents(self.store, CHAINS, "steer packets through chains", project=self.project)
         if is_one_way or "classifiers" in course:
-            await refuse_older_agents(self.store, CLASSIFIES, "obey the classifiers of chains")
+            await refuse_older_agents(
+                self.store, CLASSIFIES, "obey the classifiers of chains", project=self.project
+            )
 
         async def make(failed: Failed) -> _ChainPlan:
             await self._refuse_taken(name, failed)

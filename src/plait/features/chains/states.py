@@ -11,11 +11,11 @@ from plait.features.chains.records import CHAIN, FUNCTION, function_healths, por
 from plait.intent.lookup.names import record_key
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model import fault_kinds
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
 from plait.model.topology import Topology
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, readable
 
@@ -52,7 +52,7 @@ async def read_states(store: Store, functions: Iterable[Function]) -> dict[str, 
     ports = {each.id: each for each in readable(Port, await read_all(store, port_keys(functions)))}
     wanted = [key for function in functions for key in function_healths(function)]
     healths = list(readable(MemberHealth, await read_all(store, wanted)))
-    hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    hosts = not_lost(await screened.live_hosts(store))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
     return {each.id: states_of(each, healths, ports, unready) for each in functions}

@@ -48,7 +48,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import LiveHost, Network, Port
 from plait.model.mesh import MeshHost
 from plait.model.topology import span
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Compare, Delete, KeyAt, Store, Write
 from plait.store.reads import read_all, read_item, read_object, readable
 
@@ -258,8 +258,8 @@ class Devices(NamedObjects[Device]):
 
     async def _best_host(self) -> str:
         """Return the first host that serves devices, and is not behind a NAT if possible. Raises NotFound."""
-        living, running, in_mesh, confined = await self.store.snapshots(
-            [keys.HOSTS, keys.HEALTH, keys.MESH, keys.CONFINED]
+        living, running, in_mesh, confined = await screened.snapshots(
+            self.store, [keys.HOSTS, keys.HEALTH, keys.MESH, keys.CONFINED]
         )
         hidden = {each.name for each in readable(MeshHost, in_mesh.items) if each.is_hidden}
         able = [each.name for each in readable(LiveHost, living.items) if DEVICES in each.abilities]

@@ -13,7 +13,7 @@ from plait.features.devices.model import Device, DeviceHost
 from plait.intent.commit.transactions import gone, updated
 from plait.store import keys
 from plait.store.api import Revision, Write
-from plait.store.kinds import BUNDLED, COPY, INTENT, LOCAL, RecordKind, records_of
+from plait.store.kinds import BUNDLED, COPY, INTENT, LOCAL, RecordKind, no_record, records_of
 from plait.store.relations import Derived
 
 address_claim = keys.KeyPattern[str]("alloc/device-address/{address}")
@@ -55,5 +55,5 @@ DEVICE = RecordKind(
     used_as=Device.kind,
     release=_release,
 )
-REPORT = RecordKind(keys.report("{host}", "devices"), LOCAL | BUNDLED, DeviceHost)
+REPORT = RecordKind(keys.report("{host}", "devices"), LOCAL | BUNDLED, DeviceHost, screen=no_record)
 KINDS = DEVICE, RecordKind(on_host.pattern, COPY | BUNDLED, Device, view_id="{id}"), REPORT

@@ -8,10 +8,10 @@ from plait.diagnose.extension import ObjectOverview
 from plait.features.devices.model import SESSION_S, Device, DeviceHost
 from plait.features.devices.records import DEVICE, REPORT
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, readable
 
@@ -38,7 +38,9 @@ class DeviceState(NamedTuple):
 
 async def read_reports(store: Store, hosts: Sequence[str]) -> dict[str, DeviceHost]:
     """Return the reports of those hosts that have one, by name."""
-    return {each.host: each for each in readable(DeviceHost, await read_all(store, map(REPORT.key, hosts)))}
+    return {
+        each.host: each for each in readable(DeviceHost, await screened.read(store, map(REPORT.key, hosts)))
+    }
 
 
 async def read_states(store: Store, devices: Sequence[Device]) -> list[DeviceState]:
@@ -48,7 +50,7 @@ async def read_states(store: Store, devices: Sequence[Device]) -> list[DeviceSta
     hosts = sorted({host for each in devices for host in each.hosts})
     reports = await read_reports(store, hosts)
     known = await read_all(store, map(keys.inventory, hosts))
-    living = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    living = not_lost(await screened.live_hosts(store))
     deleted = {each for each in hosts if keys.inventory(each) not in known and each not in living}
     statuses, now = await read_statuses(store, ports.values()), time.time()
 

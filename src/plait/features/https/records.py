@@ -12,7 +12,7 @@ from plait.intent.commit.transactions import gone, updated
 from plait.intent.lookup.names import network_of_port
 from plait.store import keys
 from plait.store.api import Revision, Write
-from plait.store.kinds import BUNDLED, INTENT, LOCAL, RecordKind, records_of
+from plait.store.kinds import BUNDLED, INTENT, LOCAL, RecordKind, no_record, records_of
 from plait.store.relations import Derived
 
 _WORD = "http-route"
@@ -49,5 +49,5 @@ ROUTE = RecordKind(
     used_as=_WORD,
     release=_release,
 )
-REPORT = RecordKind(keys.report("{host}", "proxy"), LOCAL | BUNDLED, ProxyReport)
+REPORT = RecordKind(keys.report("{host}", "proxy"), LOCAL | BUNDLED, ProxyReport, screen=no_record)
 KINDS = ROUTE, REPORT

@@ -18,12 +18,12 @@ from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port
+from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.faults import Fault
 from plait.model.policy import Group, Protocol
 from plait.model.reachability import not_lost
 from plait.model.services import Backend, Service
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
 from plait.store.relations import ports_of_backends
@@ -40,7 +40,7 @@ async def read_reports(store: Store) -> list[ProxyReport]:
     """Return a report for each proxy. It is empty unless the agent runs, and is new enough to write one."""
     hosts = [port.host or "" for port in await proxies(store)]
     running = await read_all(store, map(keys.health, hosts))
-    records = await read_all(store, (REPORT.key(host) for host in hosts if keys.health(host) in running))
+    records = await screened.read(store, (REPORT.key(host) for host in hosts if keys.health(host) in running))
     reports = {report.host: report for report in readable(ProxyReport, records)}
     return [reports.get(host, ProxyReport(host=host)) for host in hosts]
 
@@ -99,7 +99,7 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     A CA tries just the first address of each IP version, so other records don't save a challenge. Source:
     boulder, va/http.go, newHTTPValidationTarget; pebble, va/va.go, fetchHTTP.
     """
-    living = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    living = not_lost(await screened.live_hosts(store))
     lost = (each for each in hosts if each not in living)
     return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (faults.PROXY_LOST(),)) for each in lost]
 

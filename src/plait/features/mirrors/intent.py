@@ -67,7 +67,7 @@ class Mirrors(NamedObjects[Mirror]):
         Raises NotFound, Taken (name, VNI), Full, Invalid.
         """
         url = _canonical(collector)
-        await refuse_older_agents(self.store, MIRRORS, "mirror packets")
+        await refuse_older_agents(self.store, MIRRORS, "mirror packets", project=self.project)
         choice = VniChoice(self.store, self.vnis, vni)
 
         async def make(failed: Failed) -> Plan[Mirror]:

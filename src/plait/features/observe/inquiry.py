@@ -49,9 +49,9 @@ from plait.model.observation import (
     Stage,
 )
 from plait.model.policy import Group
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Committed, LeaseId, LeaseLost, PrefixUnchanged, Put, Reader, Store, StoreDenied
-from plait.store.follow import Changes, Followed, Full, follow
+from plait.store.follow import Changes, Followed, Full
 from plait.store.lease import LeaseKeeper
 from plait.store.reads import read_all, read_below
 
@@ -203,7 +203,8 @@ class Inquiry:
             known = 0 if before is None else before.sequence
             self.lost_reports += max(0, report.sequence - known - bool(report.samples or report.lookups))
             self.lookups += report.lookups
-            self.samples += ((host, each) for each in report.samples)
+            is_probe = self._observation.probe is not None
+            self.samples += ((host, each) for each in report.samples if is_probe or each.hop is None)
             if report.samples and len(report.samples) >= self._observation.samples:
                 self.saturated.add(host)
         self._reports[host] = self._runs[host, report.run] = replace(report, samples=())
@@ -233,7 +234,9 @@ async def inquire(
     try:
         async with LeaseKeeper(store, LEASE_S) as lease:
             asked = await _claim(store, asked, lease.id)
-            async with aclosing(Inquiry(store, lease, asked, hosts, follow(store, keys.OBSERVED))) as inquiry:
+            async with aclosing(
+                Inquiry(store, lease, asked, hosts, screened.follow(store, keys.OBSERVED))
+            ) as inquiry:
                 await inquiry.reach(Stage.WATCH)
                 yield inquiry
     except LeaseLost:

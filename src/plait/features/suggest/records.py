@@ -8,9 +8,10 @@ import msgspec
 
 from plait.model import checks
 from plait.model.entities import Entity
+from plait.model.grants import Confinement
 from plait.model.policy import Protocol
 from plait.store import keys
-from plait.store.kinds import BUNDLED, LOCAL, RecordKind
+from plait.store.kinds import BUNDLED, LOCAL, RecordKind, screen_of
 
 RECENT_S = 24 * 3600.0
 """Long enough for an operator to see the failure of a nightly job."""
@@ -72,5 +73,19 @@ def latest(drops: Iterable[Drop], now: float) -> tuple[Drop, ...]:
     return tuple(kept.values())[:MAX_DROPS]
 
 
-REPORT = RecordKind(keys.report("{host}", "drops"), LOCAL | BUNDLED, HostDrops)
+def _to_own_ports(report: HostDrops, confinement: Confinement) -> HostDrops:
+    """A drop becomes a rule that opens its receiver, so that must be one of the confined host's services."""
+
+    def is_own(drop: Drop) -> bool:
+        grant, receiver = confinement.networks.get(drop.destination.network), drop.destination
+        if grant is None or grant.project != drop.project:
+            return False
+        return receiver.workload in grant.workloads and all(map(grant.has_group, receiver.labelled))
+
+    return HostDrops(host=confinement.host, drops=tuple(filter(is_own, report.drops)))
+
+
+REPORT = RecordKind(
+    keys.report("{host}", "drops"), LOCAL | BUNDLED, HostDrops, screen=screen_of(HostDrops, _to_own_ports)
+)
 KINDS = (REPORT,)

@@ -16,7 +16,7 @@ from plait.intent.lookup.reading import ViewReader
 from plait.intent.policy.workloads import groups_by_workload
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.policy import Protocol
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable
 
@@ -31,7 +31,7 @@ class LastingDrop(NamedTuple):
 
 async def lasting_drops(store: Store, project: str | None = None) -> list[LastingDrop]:
     """Return the drops of one project, or of all, the latest first. Raises StoreError."""
-    items = (await store.snapshot(keys.HOST_REPORTS)).items
+    items = await screened.below(store, keys.HOST_REPORTS)
     of_drops = {
         key: item
         for key, item in items.items()

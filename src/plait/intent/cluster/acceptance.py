@@ -10,7 +10,7 @@ from uuid import uuid4
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import NotFound, some
 from plait.model.codec import encode
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Put, Store, Write
 from plait.store.identity import HeldHost, StoreIdentity, identity_in
 from plait.store.reads import as_read, readable
@@ -18,7 +18,7 @@ from plait.store.reads import as_read, readable
 
 async def held_hosts(store: Store) -> list[HeldHost]:
     """Return the hosts that run and do not follow this store, by name."""
-    found = (await store.snapshot(keys.HELD)).items
+    found = await screened.below(store, keys.HELD)
     return sorted(readable(HeldHost, found), key=lambda held: held.host)
 
 

@@ -12,7 +12,7 @@ from plait.model.entities import Health, Host, LiveHost
 from plait.model.external import HostSnatAddresses
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.reachability import HostReachability
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
 from plait.store.reads import as_read, below, readable, reported
 
@@ -83,7 +83,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
 
 async def host_states(store: Reader) -> list[HostState]:
     """Return all hosts that are known or alive, by name."""
-    *found, of_pool = await store.snapshots((*_PREFIXES, keys.POOL))
+    *found, of_pool = await screened.snapshots(store, (*_PREFIXES, keys.POOL))
     pool = pool_in(of_pool)
     inventory, live, health, exits = (
         {key.removeprefix(prefix): item.value for key, item in snapshot.items.items()}
@@ -117,15 +117,15 @@ async def read_hosts(store: Reader, names: Sequence[str]) -> list[tuple[HostStat
     states = [each for name in names if (each := await _read(store, name)) is not None]
     # Another host has noted its withdrawal, or its agent is stopped: only all records have the verdict.
     if any(each.live is not None and each.host.silent_since is not None for each, _ in states):
-        losses = HostReachability(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+        losses = HostReachability(await screened.live_hosts(store))
         return [(replace(each, lost_by=losses.lost_by(each.host.name)), at) for each, at in states]
     return states
 
 
 async def _read(store: Reader, name: str) -> tuple[HostState, Revision] | None:
     wanted = (keys.inventory(name), keys.host(name), keys.health(name))
-    read = await store.get((*wanted, keys.agentless(name), keys.claim(name)))
-    found = read.items
+    read = await store.get((*wanted, keys.agentless(name), keys.claim(name), keys.confined(name)))
+    found = screened.among(read.items)
     inventory, live, health = (found[key].value if key in found else None for key in wanted)
     if inventory is None and live is None:
         return None

@@ -223,7 +223,9 @@ class PublishedPorts(NamedObjects[Publication]):
         if address is None and network is None:
             raise Invalid("a published port is on an external network", "name it, or a floating IP there")
         if any(each.routed_from for each in wanted):
-            await refuse_older_agents(self.store, ROUTED_PORTS, "serve an address that it does not have")
+            await refuse_older_agents(
+                self.store, ROUTED_PORTS, "serve an address that it does not have", project=self.project
+            )
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:

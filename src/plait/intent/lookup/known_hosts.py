@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from plait.intent.errors import IntentError, NotFound, some
 from plait.model import checks
 from plait.model.entities import LiveHost
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Compare, Item, KeyAt, Reader
 from plait.store.reads import read_all, readable
 
@@ -33,21 +33,40 @@ async def known_host(store: Reader, host: str, found: Mapping[str, Item]) -> Com
     raise NotFound(f"host {host!r} is not known", way_out)
 
 
-async def older_agents(store: Reader, ability: str, *, host: str | None = None) -> list[str]:
-    """Return the living hosts that lack an ability, out of all or only `host`."""
-    found = (await store.snapshot(keys.HOSTS) if host is None else await store.get([keys.host(host)])).items
-    hosts = readable(LiveHost, found)
-    return sorted(each.name for each in hosts if ability not in each.abilities)
+async def older_agents(
+    store: Reader, ability: str, *, host: str | None = None, project: str = "", network: str = ""
+) -> list[str]:
+    """Return the living hosts that lack an ability, out of all or only `host`.
+
+    A confined host may deny any ability. So among all hosts it counts only if it is granted the `network`
+    (an id) that the request concerns, or a network of its `project`.
+    """
+    if host is not None:
+        hosts = list(readable(LiveHost, await screened.read(store, [keys.host(host)])))
+    else:
+        hosts = await screened.live_hosts(store)
+    older = {each.name for each in hosts if ability not in each.abilities}
+    if older and host is None:
+        confined = screened.confinements_in(await read_all(store, map(keys.confined, older)))
+        for name, confinement in confined.items():
+            projects = {grant.project for grant in confinement.networks.values()}
+            if network not in confinement.networks and project not in projects:
+                older.remove(name)
+    return sorted(older)
 
 
 async def refuse_older_agents(
-    store: Reader, ability: str, wish: str, *, host: str | None = None, way_out: str = "upgrade it first"
+    store: Reader,
+    ability: str,
+    wish: str,
+    *,
+    host: str | None = None,
+    project: str = "",
+    network: str = "",
+    way_out: str = "upgrade it first",
 ) -> None:
-    """Raises IntentError if a living host, or only `host`, lacks an ability (`LiveHost.abilities`).
-
-    `wish` completes "can't …".
-    """
-    if older := await older_agents(store, ability, host=host):
+    """Raises IntentError if there are `older_agents`. `wish` completes "can't …"."""
+    if older := await older_agents(store, ability, host=host, project=project, network=network):
         raise IntentError(f"the agent of {some('host', older)} can't {wish} yet", way_out)
 
 

@@ -25,7 +25,7 @@ from plait.model.view.announced import endpoint_of
 from plait.model.view.needs import Needs, routers_behind, routing_needs
 from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Item, Store
 from plait.store.kinds import kind_of
 from plait.store.reads import below, portions, read_all, readable
@@ -62,7 +62,7 @@ class ViewReader:
 
     async def hosts(self) -> None:
         """Read the living hosts."""
-        self.stored.hosts |= not_lost(readable(LiveHost, await self._snapshot(keys.HOSTS)))
+        self.stored.hosts |= not_lost(await screened.live_hosts(self._store))
 
     async def objects(self, kind: type[Source], ids: Iterable[str]) -> None:
         """Read objects with their parts, such as networks with their subnets, but none that they name."""

@@ -24,7 +24,6 @@ from plait.model.checks import Invalid
 from plait.model.entities import (
     ASKS,
     DISABLES,
-    LiveHost,
     Network,
     Port,
     ReachMode,
@@ -35,7 +34,7 @@ from plait.model.entities import (
 from plait.model.external import Publication
 from plait.model.numbers import Space
 from plait.model.segments import place_of
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
 from plait.store.kinds import records_of, records_of_all
 from plait.store.reads import decode_all, read_all, read_below
@@ -166,7 +165,9 @@ class Networks(NamedObjects[Network]):
         if transport is not UNSET:
             wanted |= await self._carried_by(transport)
         if enabled is False:
-            await refuse_older_agents(self.store, DISABLES, "disable networks")
+            await refuse_older_agents(
+                self.store, DISABLES, "disable networks", network=(await self.get(ref)).id
+            )
         await self._refuse_unasked_hosts(reach)
         if segments is UNSET:
             return await self._update(ref, wanted, check=self._check_internal)
@@ -232,7 +233,7 @@ class Networks(NamedObjects[Network]):
         """Return the fields of a network with a transport. Raises IntentError for `direct` in a mesh."""
         choice = TransportChoice(transport)
         if choice is TransportChoice.DIRECT:
-            hosts = await read_below(self.store, LiveHost, keys.HOSTS)
+            hosts = await screened.live_hosts(self.store)
             if encrypting := sorted(each.name for each in hosts if each.encryption):
                 raise IntentError(
                     f"transport direct would bypass the encryption of {some('host', encrypting)}",

@@ -20,10 +20,10 @@ from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
 from plait.model.entities import CONFIRMS, Health, LiveHost, Port
 from plait.model.policy import AddressGroup, Group, Memberships
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow
-from plait.store.reads import portions, read_all, read_objects, readable, reported
+from plait.store.reads import portions, read_objects, readable, reported
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
@@ -154,7 +154,7 @@ async def _hosts_of(store: Store, group: Group) -> set[str]:
 
 
 async def _with_older_agents(store: Store, hosts: set[str]) -> list[str]:
-    living = readable(LiveHost, await read_all(store, map(keys.host, hosts)))
+    living = readable(LiveHost, await screened.read(store, map(keys.host, hosts)))
     return sorted(host.name for host in living if CONFIRMS not in host.abilities)
 
 

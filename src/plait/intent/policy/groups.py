@@ -82,7 +82,7 @@ class Groups(NamedObjects[Group]):
         """
         check_group_name(name)
         if restrict_dns:
-            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
+            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS", project=self.project)
         named = await self._containers(name, containers)
 
         async def make(failed: Failed) -> Plan[Group]:
@@ -144,7 +144,7 @@ class Groups(NamedObjects[Group]):
         if name is not UNSET:
             check_group_name(name)
         if restrict_dns is True:
-            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS")
+            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS", project=self.project)
         if lookups is not UNSET:
             wanted["lookups"] = await self._lookups(lookups)
         if containers is not UNSET:
@@ -191,7 +191,9 @@ class Groups(NamedObjects[Group]):
         """Return domains as a group stores them. Raises Invalid, IntentError."""
         if lookups := tuple(sorted(set(map(domain, texts)))):
             checks.at_most(MAX_LOOKUPS, lookups, "lookups", "a security group")
-            await refuse_older_agents(self.store, DOMAIN_OPTIONS, "allow lookups without a rule")
+            await refuse_older_agents(
+                self.store, DOMAIN_OPTIONS, "allow lookups without a rule", project=self.project
+            )
         return lookups
 
     async def _containers(self, group: str, containers: Sequence[str]) -> tuple[str, ...]:
@@ -199,7 +201,9 @@ class Groups(NamedObjects[Group]):
         named = tuple(sorted(set(map(checks.workload, containers))))
         checks.at_most(MAX_CONTAINERS, named, "containers", f"group {group!r}")
         if named:
-            await refuse_older_agents(self.store, GROUPS_CONTAINERS, "put containers into groups by name")
+            await refuse_older_agents(
+                self.store, GROUPS_CONTAINERS, "put containers into groups by name", project=self.project
+            )
         return named
 
     async def _without_members(self, group: Group) -> Sequence[Compare]:

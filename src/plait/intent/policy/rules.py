@@ -114,9 +114,13 @@ class Rules(InProject):
                 f"these are {len(rules)} rules", f"add at most {MAX_AT_ONCE} at once, or use a range"
             )
         if any(each.get("domain") is not None for each in rules):
-            await refuse_older_agents(self.store, domains.DOMAIN_RULES, "enforce rules with domains")
+            await refuse_older_agents(
+                self.store, domains.DOMAIN_RULES, "enforce rules with domains", project=self.project
+            )
         if any(each.get("domain") and each.get("cidr") for each in rules):
-            await refuse_older_agents(self.store, domains.DOMAIN_OPTIONS, "enforce a domain within a prefix")
+            await refuse_older_agents(
+                self.store, domains.DOMAIN_OPTIONS, "enforce a domain within a prefix", project=self.project
+            )
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 
         async def make(failed: Failed) -> Plan[Sequence[Rule]]:

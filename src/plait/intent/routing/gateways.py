@@ -98,7 +98,9 @@ class Gateways(InProject):
                 mac=(given or own_mac) if hosts else None,
             )
             if gateway.routes_v4:
-                await refuse_older_agents(self.store, ROUTES_V4, "route IPv4 without SNAT")
+                await refuse_older_agents(
+                    self.store, ROUTES_V4, "route IPv4 without SNAT", project=self.project
+                )
             known = await known_hosts(self.store, hosts)
             await refuse_confined(self.store, hosts, "be a gateway")
             plan = await self._plan(planned, state, gateway)

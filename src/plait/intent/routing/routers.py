@@ -82,9 +82,9 @@ class Routers(NamedObjects[Router]):
             "multicast": multicast,
         }
         if multicast is True:
-            await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast")
+            await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast", project=self.project)
         if enabled is False:
-            await refuse_older_agents(self.store, DISABLES, "disable routers")
+            await refuse_older_agents(self.store, DISABLES, "disable routers", project=self.project)
         return await self._update(ref, wanted)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Router:

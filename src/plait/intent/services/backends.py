@@ -129,7 +129,7 @@ class Backends(InProject):
                 name=found.own_name,
             )
             if backend.needs_schema > 1:
-                await refuse_unreadable(self.store)
+                await refuse_unreadable(self.store, self.project)
             return plan_creation(backend, *found.unchanged, found.same_backends)
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
@@ -200,7 +200,7 @@ class Backends(InProject):
             if after == before:
                 return Plan(after)
             if after.needs_schema > before.needs_schema:
-                await refuse_unreadable(self.store)
+                await refuse_unreadable(self.store, self.project)
             return Plan(after, (is_there, found.same_backends), (Put(is_there.key, encode(after)),))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")

@@ -37,9 +37,11 @@ def removal(backend: Backend) -> list[Write]:
     return gone([*records_of(backend), keys.backend_health(backend.service, backend.key)])
 
 
-async def refuse_unreadable(store: Store) -> None:
+async def refuse_unreadable(store: Store, project: str) -> None:
     """Raise IntentError if an agent could not read a backend by address, or one with its own ports."""
-    await refuse_older_agents(store, CHOOSES_BACKENDS, "use backends by address or with their own ports")
+    await refuse_older_agents(
+        store, CHOOSES_BACKENDS, "use backends by address or with their own ports", project=project
+    )
 
 
 @dataclass
@@ -194,7 +196,7 @@ class Replacing:
 
     async def _check_agents(self, backend: Backend) -> None:
         if backend.needs_schema > 1 and not self._are_agents_new:
-            await refuse_unreadable(self._store)
+            await refuse_unreadable(self._store, self._project)
             self._are_agents_new = True
 
     async def _changed(self, before: Backend, slots: Slots) -> Backend:

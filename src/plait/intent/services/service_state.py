@@ -6,10 +6,10 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import LiveHost, Port
+from plait.model.entities import Port
 from plait.model.reachability import not_lost
 from plait.model.services import Backend, BackendHealth, Service, passed_over
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import below, read_all, readable
 from plait.store.relations import ports_of_backends
@@ -67,7 +67,7 @@ async def read_state(store: Store, service: Service) -> ServiceState:
     healths = readable(BackendHealth, below(found, keys.backend_health.prefix(service.id)))
     records = await read_all(store, ports_of_backends(backends))
     ports = {port.id: port for port in readable(Port, records)}
-    hosts = not_lost(readable(LiveHost, (await store.snapshot(keys.HOSTS)).items))
+    hosts = not_lost(await screened.live_hosts(store))
     statuses = await read_statuses(store, ports.values())
     unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
     # An agent that answers in place of the store knows only the ports that are announced.

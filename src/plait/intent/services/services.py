@@ -63,7 +63,7 @@ class Services(NamedObjects[Service]):
         Raises NotFound (network, subnet), Taken (name, alias, address), Full, Invalid.
         """
         if spec.is_local or spec.sticky_ports:
-            await _refuse_older_agents(self.store)
+            await _refuse_older_agents(self.store, self.project)
         making = _Making(self.store, self.project, spec)
         return await carry_out(self.store, making.plan, f"service {spec.name!r}")
 
@@ -107,7 +107,7 @@ class Services(NamedObjects[Service]):
                 after = msgspec.structs.replace(after, health=wanted)
             service_spec.check(after)
             if after.needs_schema > before.needs_schema:
-                await _refuse_older_agents(self.store)
+                await _refuse_older_agents(self.store, self.project)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
             compares, writes = updated(before, after, revision)
@@ -142,9 +142,12 @@ class Services(NamedObjects[Service]):
         return uses.unchanged
 
 
-async def _refuse_older_agents(store: Store) -> None:
+async def _refuse_older_agents(store: Store, project: str) -> None:
     await refuse_older_agents(
-        store, CHOOSES_BACKENDS, "keep a service local, or a client at one backend for a single port"
+        store,
+        CHOOSES_BACKENDS,
+        "keep a service local, or a client at one backend for a single port",
+        project=project,
     )
 
 

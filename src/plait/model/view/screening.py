@@ -218,7 +218,7 @@ def believed(host: LiveHost, confinement: Confinement) -> LiveHost:
         direct=None,
         sends_also_to=(),
         addresses=(),
-        public_addresses=(),
+        public_addresses=(confinement.address,) if confinement.address else (),
         site_ports=(),
         border="",
     )

@@ -15,7 +15,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 _OPTIONS = {
     "network": ("NETWORK", "A network that its containers may join. The following options apply there."),
     "group": ("GROUP", "A security group that they may be in."),
-    "name": ("NAME", "A name that they may have, in which * is any text; or PROJECT/SERVICE of Compose."),
+    "name": ("NAME", "A name for them, in which * is any text but a dot; or PROJECT/SERVICE of Compose."),
     "service": ("NAME", "A load balancer that they may declare and serve."),
     "site": ("NAME", "A site that they may serve, as in the label plait.http."),
     "publish": ("[IP:]PORT[/udp]", "A port that these load balancers may publish on all hosts."),

@@ -13,8 +13,8 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
-from plait.model.codec import decode, encode
-from plait.store import keys
+from plait.model.codec import encode
+from plait.store import keys, screened
 from plait.store.api import (
     Committed,
     Delete,
@@ -29,7 +29,7 @@ from plait.store.api import (
 from plait.store.identity import HeldHost, StoreIdentity, identity_in
 from plait.store.moving.dump_file import Dump
 from plait.store.moving.records import MERGED, Records, commits, delta, has_intent, is_unused, portable
-from plait.store.reads import as_read
+from plait.store.reads import as_read, below, readable
 
 FILLING = "this store is not filled yet: let 'plait store copy' or 'plait store load' finish, or run it again"
 
@@ -158,7 +158,7 @@ def _check_source(found: Snapshot, moved: str) -> None:
 def _followers(source: Snapshot) -> list[str]:
     """Return the hosts of a frozen store, except those that had refused it before: it lacks their ports."""
     hosts = (key.removeprefix(keys.INVENTORY) for key in source.items if key.startswith(keys.INVENTORY))
-    held = (decode(HeldHost, item.value) for key, item in source.items.items() if key.startswith(keys.HELD))
+    held = readable(HeldHost, below(screened.among(source.items), keys.HELD))
     return sorted(set(hosts) - {each.host for each in held if not each.is_by_seal})
 
 
