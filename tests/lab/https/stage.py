@@ -145,7 +145,7 @@ class Application(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     server: _Server
 
-    def do_GET(self) -> None:
+    def do_GET(self, received: bytes = b"") -> None:
         if self.headers.get("Upgrade") == "websocket":
             self.wfile.write(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
             while data := self.connection.recv(1024):
@@ -157,14 +157,14 @@ class Application(BaseHTTPRequestHandler):
                 "server": self.server.server_name,
                 "port": self.client_address[1],
                 "path": self.path,
+                "body": received[:100].decode(errors="replace"),
                 "headers": self.headers.items(),
             }
         ).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.do_GET()
+        self.do_GET(self.rfile.read(int(self.headers["Content-Length"])))
 
     def log_message(self, format: str, *args: object) -> None:
         """Log nothing."""

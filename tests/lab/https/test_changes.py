@@ -24,9 +24,8 @@ pytestmark = pytest.mark.slow
 
 UPDATES = 20
 POSTED = "/cgi-bin/order"
-WITH_CGI = (
-    f"busybox mkdir /cgi-bin; echo '#!/bin/sh\necho; cat /index.html' >{POSTED}; busybox chmod +x {POSTED}"
-)
+WITH_CGI = f"busybox mkdir /cgi-bin; echo '#!/bin/sh\ncat >/dev/null; echo; cat /index.html' >{POSTED}; "
+    f"busybox chmod +x {POSTED}"
 
 
 @contextmanager
@@ -43,7 +42,7 @@ def requests(stage: Stage, name: str) -> Iterator[Counter[Answer]]:
     for address in (stage.h1, stage.h2):
         stage.browser.soon(name, address)
     with ThreadPoolExecutor() as pool:
-        asking = pool.submit(ask, stage.h1, "/", None), pool.submit(ask, stage.h2, POSTED, b"")
+        asking = pool.submit(ask, stage.h1, "/", None), pool.submit(ask, stage.h2, POSTED, b"order")
         try:
             yield answers
         finally:

@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 
 import pytest
@@ -72,3 +72,48 @@ def test_a_busy_connection_leaves_a_drained_or_paused_backend_without_a_reload(l
                 wait_for(server)
             changing.result()
         assert stage.proxies["h1"].reloads() == reloads
+
+
+def test_small_posts_wait_for_a_backend_that_starts_and_keep_their_own_bodies(stage: Stage) -> None:
+    name, bodies = stage.name(), [f"order {number} {{env.HOME}}" for number in range(4)]
+    stage.run(stage.network(), "app", f"plait.http={name}", port=None)
+    with stage.application("app"):
+        stage.browser.soon(name, stage.h1)
+
+    def refusals() -> int:
+        names, values = (
+            stage.engines["h2"]
+            .docker("exec", "app", "busybox", "grep", "^Tcp:", "/proc/net/snmp")
+            .splitlines()
+        )
+        return int(values.split()[names.split().index("OutRsts")])
+
+    with ExitStack() as stack:
+        before, clients = refusals(), [stack.enter_context(closing(HTTPConnection(name))) for _ in bodies]
+        for client, body in zip(clients, bodies, strict=True):
+            client.auto_open, client.sock = 0, stage.browser.connect(name, stage.h1)
+            client.request("POST", "/", body)
+        wait_until(lambda: refusals() >= before + len(bodies), "the backend has refused connections")
+        with stage.application("app"):
+            answers = [client.getresponse() for client in clients]
+            assert [answer.status for answer in answers] == [200] * len(bodies)
+            assert [json.load(answer)["body"] for answer in answers] == bodies
+
+
+@pytest.mark.slow
+def test_the_proxies_leave_an_internal_network_when_the_site_has_another(lab, stage: Stage) -> None:
+    name, hosts = stage.name(), ("h1", "h2")
+    back, front = stage.network("--internal", hosts=hosts), stage.network(hosts=hosts)
+
+    def proxies_in(network: str) -> int:
+        return sum(port.is_auxiliary for port in lab.frontend.run(lambda to: to.ports.list(network=network)))
+
+    for host in hosts:
+        stage.run(back, f"on-{host}", f"plait.http={name}", host=host, port=None)
+    with stage.application("on-h1", host="h1"), stage.application("on-h2"):
+        wait_until(lambda: proxies_in(back) == 2, "the site is served", timeout_s=30)
+        for host in hosts:
+            stage.engines[host].docker("network", "connect", front, f"on-{host}")
+        wait_until(lambda: (proxies_in(back), proxies_in(front)) == (0, 2), "it has moved", timeout_s=60)
+        with visitor(stage, name) as ask:
+            wait_until(lambda: len({ask("POST")["server"] for _ in range(20)}) == 2, "both answer")

@@ -5,7 +5,7 @@ All paths of a host name belong to one project, because they share cookies.
 Rule 2: labels never change a route's service, and nothing else changes a route while containers declare it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, UnsetType
@@ -22,7 +22,7 @@ from plait.intent.commit.transactions import (
     plan_creation,
     plan_deletion,
 )
-from plait.intent.errors import Full, InUse, Taken, counted
+from plait.intent.errors import Full, InUse, Stale, Taken, counted
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of
@@ -68,6 +68,24 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     ) -> HttpRoute:
         """Note that the labels of a container (its port's id) ask for a route. Raises as `create`."""
         return await self._claim(route_name(name), service, port, options, container=container)
+
+    async def move(self, route: HttpRoute, *, service: str, ports: Mapping[str, str]) -> None:
+        """Give a route of labels another service. `ports` maps its containers' ids. Raises Stale, Full."""
+
+        async def make(failed: Failed) -> Plan[HttpRoute]:
+            before, revision = await self.find(route.id)
+            if before != route:
+                raise Stale(f"the containers of {route.name} have changed meanwhile", "the agent tries again")
+            conditions = list(await self._capacity(*await self._resolve(Service, service)))
+            for id in ports.values():
+                port, at = await self._resolve(Port, id)
+                conditions.append(KeyAt(keys.port(port.network, id), at))
+            labelled = tuple((ports[id], options) for id, options in route.labelled)
+            asked = {ports[id]: number for id, number in route.asked_ports.items()}
+            after = replace(route, service=service, labelled=labelled).with_containers(asked)
+            return plan_change(route, after, revision, *conditions)
+
+        await carry_out(self.store, make, f"host name {route.name!r}")
 
     async def withdraw(self, container: str, kept: Collection[str]) -> None:
         """Remove a container (its port's id) from its routes, except those to the services `kept`."""
@@ -119,7 +137,7 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     async def _claim(
         self, name: str, service: str, port: int | None, options: RouteOptions, *, container: str | None
     ) -> HttpRoute:
-        await refuse_older_agents(self.store, ABILITY, "keep HTTP routes")
+        await refuse_older_agents(self.store, ABILITY, "keep HTTP routes", project=self.project)
 
         def with_options(route: HttpRoute) -> HttpRoute:
             return (
@@ -165,7 +183,9 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     async def _check_names(self, route: HttpRoute) -> Sequence[Compare]:
         """Return compares that hold while no other route conflicts with it. Raises Taken, IntentError."""
         if route.name != route.host or route.asked_options:
-            await refuse_older_agents(self.store, OPTIONS_ABILITY, "serve paths and options of sites")
+            await refuse_older_agents(
+                self.store, OPTIONS_ABILITY, "serve paths and options of sites", project=self.project
+            )
         compares: list[Compare] = []
         for host in (route.host, *route.claimed_redirects):
             claims = await self.store.snapshot(hostname_claim(host))

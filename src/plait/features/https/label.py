@@ -12,12 +12,12 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from plait.features.https import faults, syntax
+from plait.features.https import faults, site_network, syntax
 from plait.features.https.model import HTTP_PORT, BackendProtocol, RouteOptions, port_of
 from plait.fields.table import TRUTHS
 from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join
 from plait.frontends.engines.serving import shortened
-from plait.intent import Intent, IntentError, NotFound
+from plait.intent import Intent, IntentError
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -128,8 +128,10 @@ class _HttpLabel(FeatureLabel):
         refusals, options = [], parse_options(dict(settings.options))
         for name, number in parse(text).items():
             try:
-                port = await _port_for(intent, name, ports)
+                port, move = await site_network.choose(intent, name, ports)
                 service, number = await _join(name, number, settings, port, join)
+                if move is not None:
+                    await site_network.carry_out(intent, move, service)
                 await intent.http_routes.declare(
                     name, service=service.id, port=number, container=port.id, options=options
                 )
@@ -141,15 +143,6 @@ class _HttpLabel(FeatureLabel):
 
     async def withdraw(self, intent: Intent, port: Port, kept: Collection[str]) -> None:
         await intent.http_routes.withdraw(port.id, kept)
-
-
-async def _port_for(intent: Intent, name: str, ports: Sequence[Port]) -> Port:
-    """Return a container's port in the network that serves a name already, or else its first."""
-    if len(ports) > 1:
-        with suppress(NotFound):
-            service = await intent.services.get((await intent.http_routes.get(name)).service)
-            return next((each for each in ports if each.network == service.network), ports[0])
-    return ports[0]
 
 
 def _own_service(name: str, number: int | None, settings: ContainerSettings) -> ContainerSettings:

@@ -41,6 +41,13 @@ _FORGEABLE = [
 """In lower case, because Caddy would convert them for each request."""
 _REPEATABLE = {"method": ["GET", "HEAD"], "header": {"Content-Length": None}}
 """The requests that are sent again if a backend closes a reused connection (Go's `Request.isReplayable`)."""
+_HOLD_SMALL_BODY = {
+    "match": [{"header_regexp": {"Content-Length": {"pattern": "^[1-9][0-9]{0,4}$"}}}],
+    "handle": [{"handler": "vars", "plait_body": "{http.request.body}"}],
+}
+"""A refused connection closes a request's body, so the next try would fail. This placeholder replaces the
+body by a copy that can't be closed. Caddy's own `buffer_requests` would hand the buffer to another request.
+"""
 _POOL = "{plait_pool}"
 _CHOOSE_POOL = {
     "handler": "map",
@@ -217,10 +224,10 @@ class Configuration:
         strip = [{"handler": "rewrite", "strip_path_prefix": path}] if path and route.options.strip else []
         forward = [*({"handle": [handler]} for handler in strip), *self._forwards(name, route)]
         if (custom := self.settings.custom.get(host)) is None:
-            return _subroute(*forward)
+            return _subroute(_HOLD_SMALL_BODY, *forward)
         upstream = {"handle": [{"handler": "vars", "upstream": str(route.target)}]}
         errors = {"errors": {"routes": [*custom.error_routes, _FAIL]}} if custom.error_routes else {}
-        return _subroute(upstream, *custom.routes, *forward) | errors
+        return _subroute(_HOLD_SMALL_BODY, upstream, *custom.routes, *forward) | errors
 
     def _forwards(self, name: str, route: Route) -> Iterator[Json]:
         """Yield the routes to the backends; see docs/design/access.md, "Connections to backends"."""
