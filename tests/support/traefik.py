@@ -32,7 +32,7 @@ WRONG = ("yes", "", "1.5", "1d", "9" * 19, "9999999h", " 1", "٣", "false")
 
 def version_of(program: str) -> tuple[int, ...]:
     shown = subprocess.check_output([program, "version"], text=True)
-    return tuple(map(int, re.search(r"(\d+)\.(\d+)\.(\d+)", shown).groups()))
+    return tuple(map(int, re.findall(r"(\d+)\.(\d+)\.(\d+)", shown)[0]))
 
 
 def all_labels(name: str, option: Option = ROOT, label: str = "traefik") -> Iterator[tuple[str, Value]]:

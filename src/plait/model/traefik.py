@@ -47,20 +47,20 @@ class TraefikLabels(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     @property
     def alias(self) -> str:
         """The further name that a container with these labels has while it is ready."""
-        return alias_of(self)
+        return f"traefik-{hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:16]}"
 
 
 class TraefikOffer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The labels of a host's containers that have this alias in these networks (ids).
 
-    `tested`: the other labels that constraints test, of those containers that also have `others_alias`.
+    `tested`: the other labels that constraints test, of the `container` with this short id.
     """
 
     alias: str
     networks: tuple[str, ...]
     labels: TraefikLabels
     tested: Labels = ()
-    others_alias: str = ""
+    container: str = ""
 
 
 class TraefikReport(Entity, frozen=True, kw_only=True):
@@ -74,10 +74,6 @@ class TraefikReport(Entity, frozen=True, kw_only=True):
     networks: tuple[str, ...] = ()
     offers: tuple[TraefikOffer, ...] = ()
     tested: tuple[str, ...] = ()
-
-
-def alias_of(labels: TraefikLabels | Labels) -> str:
-    return f"traefik-{hashlib.sha256(msgspec.json.encode(labels)).hexdigest()[:16]}"
 
 
 def is_traefiks(label: str) -> bool:

@@ -24,8 +24,10 @@ pytestmark = pytest.mark.slow
 
 UPDATES = 20
 POSTED = "/cgi-bin/order"
-WITH_CGI = f"busybox mkdir /cgi-bin; echo '#!/bin/sh\ncat >/dev/null; echo; cat /index.html' >{POSTED}; "
+WITH_CGI = (
+    f"busybox mkdir /cgi-bin; echo '#!/bin/sh\ncat >/dev/null; echo; cat /index.html' >{POSTED}; "
     f"busybox chmod +x {POSTED}"
+)
 
 
 @contextmanager

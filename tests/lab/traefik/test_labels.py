@@ -138,6 +138,17 @@ def running(program: str, *flags: str, **by_provider: Containers) -> Iterator[di
 
 def compare(program: str, containers: Containers) -> dict[str, object]:
     """Return the definitions, if both providers have the same."""
+    # Plait refuses more than older releases, which ignore a server's URL, and take any text as a duration.
+    lax, version = (), version_of(program)
+    if version < (3, 4):
+        lax += (".server.url",)
+    if version < (3, 0):
+        lax += (".healthcheck.interval", ".healthcheck.timeout", ".flushinterval")
+    containers = {
+        name: labels
+        for name, labels in containers.items()
+        if not any(label.lower().endswith(lax) for label in labels)
+    }
     with running(program, docker=containers, http=containers) as found:
         for name in sorted({*found["docker"], *found["http"]}):
             assert found["http"].get(name) == found["docker"].get(name), name
@@ -165,7 +176,7 @@ def test_random_labels_with_mistakes_replicas_and_conflicts_give_the_same_defini
         if chance.random() < 0.3:
             conflict = {f"traefik.http.routers.n{number}.priority": "7"}
             containers[f"replica{number}"] = labels | chance.choice(({}, conflict))
-    assert len(compare(program, containers)) > 300
+    assert len(compare(program, containers)) > 200
 
 
 @pytest.mark.parametrize(

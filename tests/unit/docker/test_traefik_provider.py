@@ -1,5 +1,6 @@
 """Labels leave their host only for a Traefik that has asked, and lead only to their own host's containers."""
 
+import asyncio
 import dataclasses
 import select
 import socket
@@ -14,7 +15,7 @@ from plait.docker.traefik import provider, settings
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Network, Port
 from plait.model.grants import Confinement
-from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport, alias_of
+from plait.model.traefik import TraefikLabels, TraefikOffer, TraefikReport
 from plait.model.view.records import Attachment, Change
 from plait.net.docker.engine import DockerEngine
 from plait.store import keys
@@ -59,10 +60,15 @@ def process(monkeypatch, tmp_path) -> Path:
     return folder
 
 
-async def provide(server: Server) -> Network:
-    """Start the provider, and return the network front."""
+def add_provider(server: Server) -> asyncio.Task:
     site = dataclasses.replace(server.site, ask_docker=None)
     server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
+    return server.agent.tasks[-1]
+
+
+async def provide(server: Server) -> Network:
+    """Start the provider, and return the network front."""
+    add_provider(server)
     return await server.add_network("front", "10.1.0.0/27")
 
 
@@ -241,13 +247,11 @@ async def test_constraints_select_this_hosts_containers_and_ask_for_only_their_l
 async def test_a_container_whose_tested_labels_have_not_arrived_has_no_routes(server, process):
     constrain(process)
     front, port = await provide(server), await start_traefik(server)
-    public, private = (("zone", "public"),), (("zone", "private"),)
-    await report(
-        server, "h2", offers=(TraefikOffer(OF_BLOG.alias, (front.id,), OF_BLOG, public, alias_of(public)),)
-    )
-    announce_blog(server, front, OF_BLOG.alias, alias_of(public))
+    public, former, recreated = (("zone", "public"),), "a" * 12, "b" * 12
+    await report(server, "h2", offers=(TraefikOffer(OF_BLOG.alias, (front.id,), OF_BLOG, public, former),))
+    announce_blog(server, front, OF_BLOG.alias, former)
     assert BLOG_URL in await fetch(server, port)
-    announce_blog(server, front, OF_BLOG.alias, alias_of(private))
+    announce_blog(server, front, OF_BLOG.alias, recreated)
     assert BLOG_URL not in await fetch(server, port)
     assert "h2 has not shared its label zone" in server.status()
 
@@ -282,8 +286,9 @@ async def test_an_option_of_a_later_traefik_costs_only_its_containers_routes(ser
 @pytest.mark.parametrize("agent", ["runs", "is stopping", "has restarted"])
 @on_server
 async def test_a_traefik_that_has_left_plaits_networks_gets_an_answer_without_routes(server, agent):
-    await provide(server)
-    task, port = server.agent.tasks[-1], await start_traefik(server)
+    task = add_provider(server)
+    await server.add_network("front", "10.1.0.0/27")
+    port = await start_traefik(server)
     (traefik,) = server.docker.containers.values()
     await server.run("shop", "front", labels=LABELS)
     assert "shop" in await fetch(server, port)
@@ -294,8 +299,24 @@ async def test_a_traefik_that_has_left_plaits_networks_gets_an_answer_without_ro
         task.cancel()
     if agent == "has restarted":
         await server.settle(10)
-        site = dataclasses.replace(server.site, ask_docker=None)
-        server.add(provider.TraefikProvider(site, server.agent.plugin._reconciler))
+        add_provider(server)
     await server.settle()
     answer = await fetch(server, port)
     assert (answer[:12], answer[-4:]) == ("HTTP/1.1 200", "\r\n{}")
+
+
+@on_server
+async def test_a_restarted_agent_keeps_the_constraints_with_which_traefik_has_started(server, process):
+    constrain(process)
+    task = add_provider(server)
+    await server.add_network("front", "10.1.0.0/27")
+    port = await start_traefik(server)
+    await server.run("admin", "front", labels=LABELS | {"zone": "private"})
+    await fetch(server, port)
+    server.agent.tasks.remove(task)
+    task.cancel()
+    await server.settle()
+    constrain(process, "")
+    add_provider(server)
+    await server.settle()
+    assert "admin" not in await fetch(server, port)

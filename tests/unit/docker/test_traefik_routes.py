@@ -145,5 +145,5 @@ def test_the_docker_providers_default_rule_applies_or_the_container_has_no_route
         return configuration([Server(labelled(), "10.0.0.1")], Dialect(default_rule=rule)).document
 
     assert b"Host(`blog.example.com`)" in document("Host(`{{ normalize .Name }}.example.com`)")
-    assert document('Host(`{{ index .Labels "site" }}`)') == b"{}"
+    assert [*json.loads(document("Host(`{{ .ContainerName }}`)"))["http"]] == ["services"]
     assert b"routers" not in document("")

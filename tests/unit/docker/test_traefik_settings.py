@@ -80,7 +80,7 @@ def test_the_version_is_the_least_that_a_container_may_run(given, image, label, 
 
 
 @pytest.mark.parametrize(
-    "regex", ["[[:alpha:]]", "(?!a)", r"(a)\1", r"\pL", "a{,2}", "a*+", "(", "ä", r"a\Z"]
+    "regex", ["[[:alpha:]]", "(?!a)", r"(a)\1", r"\pL", "a{,2}", "a*+", "(a+-?)+$", "(", "ä", r"a\Z"]
 )
 def test_a_regular_expression_that_go_reads_differently_is_refused(regex):
     with pytest.raises(Invalid, match="can't apply"):
@@ -88,8 +88,10 @@ def test_a_regular_expression_that_go_reads_differently_is_refused(regex):
 
 
 def test_a_value_that_go_matches_differently_is_not_judged():
-    with pytest.raises(Invalid, match="one line"):
+    with pytest.raises(Invalid, match="one short line"):
         Constraints("LabelRegex(`zone`, `^public$`)").admit({"zone": "public\n"})
+    with pytest.raises(Invalid, match="one short line"):
+        Constraints("LabelRegex(`zone`, `a*a*a*b`)").admit({"zone": "a" * 200})
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -9,9 +9,11 @@ raise Invalid and StoreError. docs/design/adoption.md has the reasons.
 """
 
 import asyncio
+import dataclasses
 from collections.abc import Callable, Collection, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.docker.adoption import confined, container_settings, firewall
 from plait.docker.adoption.facts import (
@@ -113,6 +115,13 @@ async def plan_project(
 async def plan_update(socket: str, store: Store, names: Sequence[str], *, renumber: bool = False) -> Plan:
     """Plan to make adopted networks as the files of their Compose projects define them."""
     server = await read_server(socket, with_defaults=True)
+    # The status has named the difference. So unlike a move, this ends `internal`, whatever has set it.
+    asked = {
+        name: replace(known, of_files=(*known.of_files, "internal"))
+        for name, known in server.adoptions.items()
+        if name in names
+    }
+    server = dataclasses.replace(server, adoptions={**server.adoptions, **asked})
     planner = ProjectPlanner(server, await read_cluster(store), renumber=renumber)
     for name in dict.fromkeys(names):
         files = msgspec.convert(await ask_agent(socket, "adopted-in-files", network=name), NetworkDefinition)

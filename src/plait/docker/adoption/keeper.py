@@ -227,7 +227,7 @@ class AdoptedNetworks(Part):
         for name, adoption in self._adoptions.by_name.items():
             if adoption.swap is None and name not in present:
                 await self._follow_removal(adoption, [network.id for network in present.values()])
-        self._former_groups.forget_unadopted()
+        self._former_groups.follow_adoptions()
         failures = []
         for name in [name for name, adoption in self._adoptions.by_name.items() if adoption.swap]:
             try:

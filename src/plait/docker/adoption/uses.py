@@ -32,7 +32,9 @@ class FormerGroups:
         records.watchers.append(self._records_changed)
         self._records_changed([keys.GROUPS])
 
-    def forget_unadopted(self) -> None:
+    def follow_adoptions(self) -> None:
+        """A record that was recovered from the store arrives after its ports."""
+        self._records_changed([keys.GROUPS])
         for name in self.by_network.keys() - self._adoptions.by_name.keys():
             del self.by_network[name]
             self._records.note(_NOTES, name, None)
@@ -74,6 +76,8 @@ async def in_cluster(
         yield rule
     if not network.enabled:
         yield "its setting 'disabled'"
+    if network.is_internal and not adoption.wanted.is_internal:
+        yield "its setting 'internal'"
     for service in await intent.services.list(network=network.id):
         if service.declared is None and not service.is_auxiliary:
             yield f"service {service.name!r}"

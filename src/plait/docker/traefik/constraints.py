@@ -6,6 +6,8 @@ container. Source: Traefik, pkg/provider/constraints/constraints_labels.go; RE2'
 
 import re
 from collections.abc import Callable, Mapping
+from itertools import pairwise
+from math import comb
 
 from plait.model.checks import Invalid
 
@@ -17,6 +19,7 @@ _CLASS = rf"\[(?!\^\])(?:{_ESCAPE}|(?!--|&&|~~|\|\|)[^][\\])+\]"
 _REPEAT = r"(?:[*+?]|\{[1-9]?[0-9](?:,(?:[1-9]?[0-9])?)?\})\??(?![*+?{])"
 _COMMON_SYNTAX = re.compile(rf"^\(\?i\)|{_ESCAPE}|\\b|{_CLASS}|\(\?:|\((?!\?)|{_REPEAT}|[^[\\(*+?{{]")
 _LONGEST, _DEEPEST = 4096, 32
+_MOST_STEPS = 2_000_000
 _REMEDY = "use only Label and LabelRegex with plain texts, joined by !, && and ||"
 
 
@@ -89,9 +92,14 @@ def _is_plain(text: str) -> bool:
 def _matching(name: str, expression: str) -> _Test:
     refusal = Invalid(
         f"its constraints have the regular expression {expression[:60]!r}, which Plait can't apply",
-        "write it with plain classes, groups and repetitions",
+        "write it with plain classes, and repeat no group",
     )
     if not _is_plain(expression) or _COMMON_SYNTAX.sub("", expression):
+        raise refusal
+    # Python backtracks, unlike Go. A repeated group could take exponential time, and so stop the agent.
+    tokens = _COMMON_SYNTAX.findall(expression)
+    repeated = [token for token, following in pairwise(tokens) if following[0] in "*+{"]
+    if ")" in repeated:
         raise refusal
     try:
         pattern = re.compile(expression, re.ASCII)
@@ -99,8 +107,11 @@ def _matching(name: str, expression: str) -> _Test:
         raise refusal from None
 
     def matches(labels: Mapping[str, str]) -> bool:
-        if not _is_plain(value := labels.get(name, "")):
-            raise Invalid(f"Plait can't match its label {name} with LabelRegex", "give it one line of ASCII")
+        value = labels.get(name, "")
+        if not _is_plain(value) or comb(len(value) + len(repeated) + 1, len(value)) > _MOST_STEPS:
+            raise Invalid(
+                f"Plait can't match its label {name} with LabelRegex", "give it one short line of ASCII"
+            )
         return pattern.search(value) is not None
 
     return matches

@@ -36,7 +36,6 @@ from plait.model.traefik import (
     TraefikOffer,
     TraefikReport,
     Version,
-    alias_of,
     is_traefiks,
     option,
 )
@@ -80,6 +79,8 @@ _REPORT_BYTES = MAX_COMMIT_BYTES // 2
 
 _SOCKETS = "socket of Traefik"
 """The topic of the notes for rule 3."""
+_SETTINGS = "settings of Traefik"
+"""The topic of their notes. Traefik reads its file only once, so a restarted agent must not read it again."""
 _NO_ROUTES = b"{}"
 _LAST_POLL_S = 6.0
 """Traefik polls every 5 s by default."""
@@ -91,6 +92,9 @@ class _Place(NamedTuple):
 
     namespace: str
     number: int
+
+    def __str__(self) -> str:
+        return f"{self.namespace}:{self.number}"
 
 
 class _Proxy(NamedTuple):
@@ -194,10 +198,10 @@ class TraefikProvider(Part):
             if names and member.other_labels is not None:
                 others = dict(member.other_labels)
                 tested = tuple((name, others.get(name, "")) for name in names)
-                offer = replace(offer, tested=tested, others_alias=alias_of(member.other_labels))
+                offer = replace(offer, tested=tested, container=member.id[:12])
             offers[offer] = member.name
         return dict(
-            sorted(offers.items(), key=lambda item: (item[0].alias, item[0].networks, item[0].others_alias))
+            sorted(offers.items(), key=lambda item: (item[0].alias, item[0].networks, item[0].container))
         )
 
     # -- the store
@@ -279,6 +283,8 @@ class TraefikProvider(Part):
                 reason = f"it can't be opened ({os.strerror(error.errno or 0)})"
                 faults.append(fault(reason=reason, remedy=f"name a free port in {TRAEFIK}"))
         self._records.note(_SOCKETS, "all", sorted(self._listening) or None)
+        for name in self._records.notes(_SETTINGS, object).keys() - map(str, (*proxies, *self._listening)):
+            self._records.note(_SETTINGS, name, None)
         if orphans.isdisjoint(self._listening):
             self._has_orphans.clear()
         else:
@@ -323,9 +329,12 @@ class TraefikProvider(Part):
         """Return a Traefik's settings, which last as long as its process. Raises Invalid."""
         from plait.docker.traefik import settings
 
-        known = listener.settings
-        if known is None or known.process is None or not known.process.exists():
-            known = listener.settings = await to_its_end(lambda: settings.read(_path_of(place)))
+        known = listener.settings or self._records.notes(_SETTINGS, settings.Settings).get(str(place))
+        if known is None or not os.path.exists(known.process):
+            known = await to_its_end(lambda: settings.read(_path_of(place)))
+            self._records.note(_SETTINGS, str(place), known)
+        if known != listener.settings:
+            listener.settings = known
             self._reconciler.queue.add("", self._share)
         return known
 

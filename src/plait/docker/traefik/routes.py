@@ -102,7 +102,11 @@ def _definitions(server: Server, dialect: Dialect, refused: list[Invalid]) -> di
         section = tree.setdefault(protocol, {})
         for name, service in section.setdefault("services", {labels.name: {"loadbalancer": {}}}).items():
             _add_server(Name(protocol, "services", name), service, server)
-        section["routers"] = dict(_routers(protocol, section, labels, dialect, refused))
+        try:
+            section["routers"] = dict(_routers(protocol, section, labels, dialect, refused))
+        except Invalid as error:  # The missing router may guard a part of another one's site.
+            section["routers"] = {}
+            refused.append(error)
     return {
         Name(protocol, kind, name): options
         for protocol, section in tree.items()

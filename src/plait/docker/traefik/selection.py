@@ -57,7 +57,7 @@ def select(
 
 def _is_admitted(offer: TraefikOffer, endpoint: ResolvedEndpoint, constraints: Constraints) -> bool:
     labels = dict(offer.labels.labels)
-    if offer.others_alias in endpoint.names:
+    if offer.container in endpoint.names:
         labels = dict(offer.tested) | labels
     for name in sorted(constraints.names):
         if not is_traefiks(name) and name not in labels:

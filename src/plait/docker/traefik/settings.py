@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise, product
 from pathlib import Path
-from typing import NamedTuple
+
+import msgspec
 
 from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import USUAL_RULE
@@ -25,13 +26,17 @@ PROCESSES = Path("/proc")
 _UNKNOWN = "its settings, which may have constraints, can't be read"
 
 
-class Settings(NamedTuple):
-    """`process`: its folder in /proc; None if no Traefik runs. `least_version`: as its settings prove."""
+class Settings(msgspec.Struct, frozen=True):
+    """`process`: its folder in /proc; "" if no Traefik runs. `least_version`: as its settings prove."""
 
-    constraints: Constraints
+    expression: str = ""
     default_rule: str = USUAL_RULE
     least_version: Version | None = None
-    process: Path | None = None
+    process: str = ""
+
+    @property
+    def constraints(self) -> Constraints:
+        return Constraints(self.expression)
 
 
 def read(namespace: Path) -> Settings:
@@ -42,17 +47,21 @@ def read(namespace: Path) -> Settings:
         for process in named or processes:
             given = _given_to(process)
             if "providers.http.endpoint" in given:
+                expression = given.get("providers.docker.constraints", "")
+                Constraints(expression)  # It raises for a mistake.
                 return Settings(
-                    constraints=Constraints(given.get("providers.docker.constraints", "")),
+                    expression=expression,
                     default_rule=given.get("providers.docker.defaultrule", USUAL_RULE),
                     least_version=(3, 7, 0) if "providers.precedence" in given else None,
-                    process=process,
+                    process=str(process),
                 )
+            if "configfile" in given:
+                raise Invalid(f"{_UNKNOWN} ({given['configfile']!r} is gone)", "restore that file")
     except OSError as error:
         raise Invalid(f"{_UNKNOWN} ({error.strerror})", "restart it") from None
     if named or not processes:
         raise Invalid(f"{_UNKNOWN} (none has providers.http.endpoint)", "set that, and restart it")
-    return Settings(Constraints(""))
+    return Settings()
 
 
 def _processes_in(namespace: Path) -> Iterator[tuple[Path, str]]:

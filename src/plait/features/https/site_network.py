@@ -53,7 +53,7 @@ async def _ports_beside(intent: Intent, route: HttpRoute, service: Service, own:
         return {}
     there = await read_below(intent.store, Port, keys.port.prefix(own.network))
     by_container = {(port.host, port.namespace): port.id for port in there if port.namespace}
-    moved = {port.id: by_container.get((port.host, port.namespace), "") for port in former}
+    moved = {port.id: by_container.get((port.host, port.namespace or ""), "") for port in former}
     return moved if all(map(moved.get, route.containers)) else {}
 
 

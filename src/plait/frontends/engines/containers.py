@@ -25,7 +25,7 @@ from plait.model.checks import Invalid
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.services import Readiness
-from plait.model.traefik import Labels, TraefikLabels, Version, alias_of
+from plait.model.traefik import Labels, TraefikLabels, Version
 
 REFUSED = "can't have what it asks for"
 
@@ -209,10 +209,12 @@ def _aliases(container: Container, names: Iterable[str], network: NetworkFacts) 
     """Return a port's free names, and then those by which other hosts find its members for Traefik."""
     ready = [member for member in container.members if member.readiness is Readiness.READY]
     of_routes = {member.traefik.alias for member in ready if member.traefik}
-    of_others = {alias_of(member.other_labels) for member in ready if member.other_labels is not None}
-    for_traefik = [*sorted(of_routes), *sorted(of_others)][: MAX_ALIASES - 1]
     free = free_names(names, network, *(member.settings for member in container.members))
-    return (*free[: MAX_ALIASES - len(for_traefik)], *for_traefik)
+    # Constraints find a member by its short id, which Docker gives only to a namespace's owner.
+    ids = {member.id[:12] for member in ready if member.other_labels is not None}
+    ids.difference_update(free[: MAX_ALIASES - len(of_routes) - len(ids)])
+    for_traefik = [*sorted(of_routes), *sorted(ids)][: MAX_ALIASES - 1]
+    return tuple(dict.fromkeys((*free[: MAX_ALIASES - len(for_traefik)], *for_traefik)))
 
 
 def _plan_port(

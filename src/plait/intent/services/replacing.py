@@ -196,7 +196,7 @@ class Replacing:
 
     async def _check_agents(self, backend: Backend) -> None:
         if backend.needs_schema > 1 and not self._are_agents_new:
-            await refuse_unreadable(self._store, self._project)
+            await refuse_unreadable(self._store, self._service.project)
             self._are_agents_new = True
 
     async def _changed(self, before: Backend, slots: Slots) -> Backend:

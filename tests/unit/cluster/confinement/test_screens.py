@@ -47,6 +47,7 @@ UNSCREENED_READERS = {
     "agent/report/presence.py": "It reads its own record.",
     "cluster/confinement/rights.py": "A manager takes the first MTU.",
     "doctor/facts.py": "It reads a cached view.",
+    "features/devices/reports.py": "It reads its own report.",
     "features/suggest/agent.py": "It reads its own report.",
     "diagnose/connectivity/conduct.py": "A test's reports count whole.",
     "intent/ports/creation.py": "The uplinks decide only about that host's ports.",

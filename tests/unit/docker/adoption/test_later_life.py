@@ -14,7 +14,7 @@ from tests.unit.docker.adoption.test_keeper import BRIDGE, PREFIX, adoption, dri
 from tests.unit.docker.server import Server, on_server
 
 from plait.agent.api.calls import NotNow
-from plait.docker.adoption import definitions, facts
+from plait.docker.adoption import adopting, definitions, facts
 from plait.docker.adoption.planner import deleting
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import RESERVATION
@@ -171,6 +171,8 @@ async def add_use(server: Server, use: str) -> None:
         case "router":
             await intent.routers.create("core")
             await intent.interfaces.add("core", (await intent.subnets.list("shop"))[0].id)
+        case "its" if "internal" in use:
+            await intent.networks.set("shop", is_internal=True)
         case "its":
             await intent.networks.set("shop", enabled=False)
         case _:
@@ -181,7 +183,8 @@ async def add_use(server: Server, use: str) -> None:
     "use",
     [
         *("container 'job'", "host h2", "security group 'db'", "a rule of security group 'db'"),
-        *("service 'api'", "application 'shop'", "port 'vm'", "router 'core'", "its setting", "any use"),
+        *("service 'api'", "application 'shop'", "port 'vm'", "router 'core'", "any use"),
+        *("its setting 'disabled'", "its setting 'internal'"),
     ],
 )
 @on_server
@@ -242,7 +245,35 @@ async def test_previews_in_turn_leave_nothing_behind(server, tmp_path):
     assert stored[0] == stored[-1]
 
 
+@on_server
+async def test_the_groups_of_running_containers_count_after_the_loss_of_the_disk(server, tmp_path):
+    await server.intent.groups.create("db")
+    project = await adopted_project(server, tmp_path, **{"plait.groups": "db"})
+    server.disk.synced = {}
+    server.restart_agent()
+    await server.settle(5)
+    await project.down()
+    await prune(server)
+    assert driver(server) == "plait"
+
+
 # -- changes
+
+
+@on_server
+async def test_an_update_opens_a_network_whose_files_were_never_seen_to_close_it(
+    server, tmp_path, monkeypatch
+):
+    project = Project(server, tmp_path)
+    project.edit(internal=True)
+    await project.up()
+    project.edit()
+    await adopt(server)
+    monkeypatch.setattr(adopting, "read_server", lambda *_, **__: read_server(server))
+    monkeypatch.setattr(adopting, "ask_agent", lambda _, name, **request: server.call(name, request))
+    monkeypatch.setattr(adopting, "_with_kernel", lambda plan, *_, **__: asyncio.sleep(0, plan))
+    await adopting.carry_out("", await adopting.plan_update("", server.intent.store, ["shop"]), say=print)
+    assert (project.is_in_force(), await codes(server)) == (True, set())
 
 
 @pytest.mark.parametrize("change", [{"internal": True}, {"subnet": OTHER}])

@@ -4,6 +4,7 @@ import pytest
 from tests.unit.docker.server import Server, on_server
 
 from plait.intent import audit
+from plait.store import keys
 
 SITE = {"plait.http": "shop.example.com", "plait.http.allow": "192.0.2.0/24"}
 
@@ -21,7 +22,8 @@ async def served(server: Server) -> tuple[str, int]:
     route = await intent.http_routes.get("shop.example.com")
     assert (route.options.allow, server.status(), await audit(intent.store)) == (("192.0.2.0/24",), "ok", [])
     service = await intent.services.get(route.service)
-    return (await intent.networks.get(service.network)).name, len(await intent.backends.list(service.id))
+    backends = await intent.store.snapshot(keys.backend.prefix(service.id))
+    return (await intent.networks.get(service.network)).name, len(backends.items)
 
 
 @on_server
