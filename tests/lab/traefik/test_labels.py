@@ -27,7 +27,7 @@ from tests.support.traefik import (
 )
 
 from plait.docker.traefik import settings
-from plait.docker.traefik.routes import Dialect, Server, configuration
+from plait.docker.traefik.routes import Dialect, Server, configuration, refusals
 from plait.lab.waiting import wait_until
 from plait.model.traefik import TraefikLabels, is_enabled
 from plait.net.namespaces import inside, output
@@ -136,6 +136,15 @@ def running(program: str, *flags: str, **by_provider: Containers) -> Iterator[di
         yield found
 
 
+def harmless(containers: Containers) -> Containers:
+    """Leave out the containers at which the Docker provider of Traefik 3.7.1 may stop for good."""
+    return {
+        name: labels
+        for name, labels in containers.items()
+        if "has no users" not in str(refusals(TraefikLabels.of(name, labels, [80])))
+    }
+
+
 def compare(program: str, containers: Containers) -> dict[str, object]:
     """Return the definitions, if both providers have the same."""
     # Plait refuses more than older releases, which ignore a server's URL, and take any text as a duration.
@@ -149,7 +158,7 @@ def compare(program: str, containers: Containers) -> dict[str, object]:
         for name, labels in containers.items()
         if not any(label.lower().endswith(lax) for label in labels)
     }
-    with running(program, docker=containers, http=containers) as found:
+    with running(program, docker=harmless(containers), http=containers) as found:
         for name in sorted({*found["docker"], *found["http"]}):
             assert found["http"].get(name) == found["docker"].get(name), name
         return found["http"]
@@ -202,6 +211,6 @@ def test_no_request_passes_that_the_docker_provider_refuses(program: str, settin
         ):
             return {name for name in containers if get(80, "/", name)[0] == 200}
 
-    by_docker, by_plait = passed(docker=containers), passed(http=enabled)
+    by_docker, by_plait = passed(docker=harmless(containers)), passed(http=enabled)
     assert [containers[name] for name in by_plait - by_docker] == []
     assert len(by_plait) > 0.9 * len(by_docker) > 20

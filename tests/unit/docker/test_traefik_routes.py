@@ -68,6 +68,7 @@ def test_traefik_gets_no_default_router_that_leads_back_to_it() -> None:
         ("http.routers.a.entrypoint=web", "a.entrypoint is unknown: did you mean entrypoints?"),
         ("http.routers.a.priority=high", "a.priority is 'high': write a whole number"),
         ("http.middlewares.a.headers=true", "a.headers takes no value"),
+        ("http.middlewares.a.basicauth.users=", "middleware 'a' has no users"),
         ("docker.netwrok=a", "did you mean network?"),
         ("enabled=false", "traefik.enabled is unknown"),
         ("tls.stores.default.cert=a", "default.cert is unknown"),

@@ -93,6 +93,11 @@ def _definitions(server: Server, dialect: Dialect, refused: list[Invalid]) -> di
     labels, tree = server.labels, decode(server.labels.labels, dialect.version)
     if not re.fullmatch(rf"[\w-]{{1,{LONGEST_NAME}}}", labels.name):
         raise Invalid("its name is unfit for a router", f"choose one of at most {LONGEST_NAME} letters")
+    for name, middleware in tree.get("http", {}).get("middlewares", {}).items():
+        # Traefik 3.7.1 panics for it, and then applies no further change of any route.
+        if "basicauth" in middleware and not any(map(middleware["basicauth"].get, ("users", "usersfile"))):
+            label = f"{Name('http', 'middlewares', name)}.basicauth.users"
+            raise Invalid(f"middleware {name!r} has no users", f"give the label {label} a value")
     served = [
         protocol for protocol in ("tcp", "udp") if {"routers", "services"} & set(tree.get(protocol, ()))
     ]
