@@ -247,7 +247,7 @@ site_on() { # $1: a driver; the site's process is its first one, and serves a vi
 }
 
 a_running_bridge_is_adopted() {
-    walk docs/how-to/adopt.md '^# Adopt a running server'
+    walk docs/how-to/adopt.md '^## Before you begin'
     on h1 <<<'docker inspect -f {{.State.StartedAt}} site >started'
     site_on bridge
     walk docs/how-to/adopt.md '^## Adopt networks|^## Let a second host join'
