@@ -215,7 +215,7 @@ class AdoptedNetworks(Part):
     def _named(self, call: str, request: dict[str, Any]) -> Adoption:
         name = read_call(call, request, _Named).network
         if name not in self._adoptions.by_name:
-            raise NotNow(f"network {name!r} is not adopted: see 'docker network ls'")
+            raise NotNow(f"network {name!r} is not adopted", "see 'docker network ls'")
         return self._adoptions.by_name[name]
 
     # -- all networks
