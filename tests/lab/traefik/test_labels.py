@@ -155,10 +155,10 @@ def compare(program: str, containers: Containers) -> dict[str, object]:
         lax += (".healthcheck.interval", ".healthcheck.timeout", ".flushinterval")
     containers = {
         name: labels
-        for name, labels in containers.items()
+        for name, labels in harmless(containers).items()
         if not any(label.lower().endswith(lax) for label in labels)
     }
-    with running(program, docker=harmless(containers), http=containers) as found:
+    with running(program, docker=containers, http=containers) as found:
         for name in sorted({*found["docker"], *found["http"]}):
             assert found["http"].get(name) == found["docker"].get(name), name
         return found["http"]
