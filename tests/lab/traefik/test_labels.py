@@ -185,7 +185,8 @@ def test_random_labels_with_mistakes_replicas_and_conflicts_give_the_same_defini
         if chance.random() < 0.3:
             conflict = {f"traefik.http.routers.n{number}.priority": "7"}
             containers[f"replica{number}"] = labels | chance.choice(({}, conflict))
-    assert len(compare(program, containers)) > 200
+    # An older release lacks an option of most containers.
+    assert len(compare(program, containers)) > (300 if version_of(program) >= (3, 7) else 100)
 
 
 @pytest.mark.parametrize(
