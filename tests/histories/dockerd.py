@@ -137,9 +137,9 @@ class Dockerd:
 
     # -- commands
 
-    async def create_network(self, name, prefix):
+    async def create_network(self, name, prefix, options=()):
         pool, id = await self.call("RequestPool", Pool=prefix), self.new_id()
-        options = {GENERIC: {"plait.network": name}}
+        options = {GENERIC: {"plait.network": name, **dict(options)}}
         prefix = pool["Pool"] if self.version >= 29 else prefix
         await self.call("CreateNetwork", NetworkID=id, Options=options, IPv4Data=[{"Pool": prefix}])
         self.networks[name], self.pools[name] = id, pool["PoolID"]

@@ -72,7 +72,7 @@ class Agent:
             host_uplink=Uplink(),
         )
         attachments = Attachments(site)
-        self.plugin = DockerPlugin(site, attachments)
+        self.plugin = DockerPlugin(site, attachments, host.bridge)
         self.plugin._engine._socket = self.plugin._containers._engine._socket = host.docker
         self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
         parts = (self.own, feed, attachments, attachments.containers)
@@ -100,6 +100,9 @@ class Agent:
 
 
 class Host:
+    bridge = None
+    """The gateway bridge of a host without an agent."""
+
     def __init__(self, intent, chance, groups, version, name="h1", root=None):
         self.name = name
         self.intent, self.groups, self.disk, self.devices = intent, groups, Disk(), {}

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
+from plait.model.docker import GATEWAY_BRIDGE
 from plait.model.entities import Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.host_address import METADATA_V4
@@ -75,6 +76,10 @@ def leave(
     if is_host_uplink(external):
         if reason := _explain_not_served(stored, router, sender, source):
             return replace(leaving, reason=reason)
+        if _has_host_gateway(stored, sender) and version_of(target) == 4:
+            leaving = _by_host_uplink(stored, leaving, "", external, target, opens)
+            note = f"Docker and the firewall of host {sender.host!r} decide from there on"
+            return replace(leaving, host=sender.host, whose=f"the address of host {sender.host!r}", note=note)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
             return leaving
@@ -334,6 +339,12 @@ def _floating_ip_of(stored: Stored, sender: Port, source: str, external: Network
         ),
         None,
     )
+
+
+def _has_host_gateway(stored: Stored, sender: Port) -> bool:
+    """Whether Docker's gateway bridge stands in for the host uplink, as on a host without an agent."""
+    host = stored.hosts.get(sender.host or "")
+    return host is not None and ABILITY not in host.abilities and GATEWAY_BRIDGE in sender.foreign_networks
 
 
 def _by_host_uplink(

@@ -128,6 +128,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     and is deleted with its last Docker network. `router`: the id of the router that its options name.
     `listen`: the host address for ports that are published without one; "": all addresses.
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
+    `allows_host_gateway`: its host has no agent, and gives that bridge to containers without rules.
     `bridge`: the bridge that it replaces, if it is adopted.
     """
 
@@ -146,6 +147,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     listen: str = ""
     has_docker_gateway: bool = False
     bridge: NetworkDefinition | None = None
+    allows_host_gateway: bool = False
 
     @property
     def is_of_swarm(self) -> bool:

@@ -328,6 +328,24 @@ SWARM_REFUSED = FaultKind(
     "remove that cause, or create it again in the swarm",
     subject="{object}",
 )
+WITHOUT_GATEWAY = _warning(
+    "container-no-egress",
+    "container {container!r} has no egress, because {reason}",
+    "{remedy}",
+    subject="{container}",
+)
+REPLIES_BY_GATEWAY = FaultKind(
+    "container-replies-lost",
+    "container {container!r} uses its host's gateway, so it can't answer at ports that other hosts publish",
+    "publish it with -p, or create its network again with '-o plait.gateway=plait'",
+    subject="{container}",
+)
+PORTS_WITHOUT_GATEWAY = FaultKind(
+    "container-ports-closed",
+    "container {container!r} has neither egress nor its published ports, because {reason}",
+    "{remedy}",
+    subject="{container}",
+)
 _MISSES = "firewall rule {rule} misses network {network!r}, "
 RULE_MISSES_TRANSLATED = _warning(
     "rule-misses-translated",

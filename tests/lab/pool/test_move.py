@@ -2,10 +2,12 @@
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.docker.containers import says
 from tests.lab.reference.folders import NOTES, Folder
 
-from plait.lab.engine import start_engines
+from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
 
 pytestmark = pytest.mark.slow
 
@@ -27,9 +29,9 @@ def test_a_project_is_split_and_guarded_and_moved_back(lab, tmp_path):
     h1.engine.docker("exec", "notes-db-1", "sh", "-c", "echo kept >/data/note")
     h1.engine.docker("commit", "notes-db-1", "newer")
     before = h1.running()
-    for change, says in {"image: newer": "another image", "ports: ['81:80']": "80/tcp at 0.0.0.0"}.items():
+    for change, reason in {"image: newer": "another image", "ports: ['81:80']": "80/tcp at 0.0.0.0"}.items():
         h1.write({"compose.override.yaml": f"services: {{db: {{{change}}}}}"})
-        assert says in h1.move("db", code=1)
+        assert reason in h1.move("db", code=1)
     assert (h1.running(), h1.drivers()) == (before, {"bridge"})
 
     for folder, services in ((h1, ["db"]), (h2, ["app", "sidecar"])):
@@ -48,3 +50,25 @@ def test_a_project_is_split_and_guarded_and_moved_back(lab, tmp_path):
         folder.move("--undo")
         assert (folder.files(), "plait" in folder.drivers()) == (FILES, False)
     assert (h1.note(), h2.running(), h1.placement()) == ("kept", {}, {})
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_moved_project_has_egress_only_if_its_bridge_had(tmp_path, is_closed):
+    def has_egress():
+        return bool(says(engine, "exec", "notes-app-1", "ping", "-c", "1", "-W", "2", FAR_V4))
+
+    with Lab.up(lab_name(), hosts=1, provider=True) as lab:
+        lab.enable_host_uplink()
+        lab.pool.start(docker=True)
+        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+        folder = Folder(engine, tmp_path / "notes")
+        folder.write({"compose.yaml": "services: {app: {image: lab, command: sleep 600, stop_signal: KILL}}"})
+        folder.compose("up", "-d")
+        if is_closed:
+            engine.host.run("iptables", "-I", "DOCKER-USER", "-i", "br-+", "-j", "DROP")
+        assert has_egress() != is_closed
+        for _ in range(2):
+            folder.move()
+            driver = engine.ask("GET", "/networks/notes_default")["Driver"]
+            assert (driver, has_egress()) == ("plait", not is_closed)
+            folder.compose("down")

@@ -50,7 +50,12 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
         for method, target in (("POST", "/containers/create"), ("GET", "/containers/a/export")):
             with pytest.raises(HttpError, match="does not pass on"):
                 await channel.call("begin_request", method, target, returns=int)
-        for call in (("remove", "no-such0"), ("set_mtu", "no-such0", 1300), ("set_alias", "no-such0", "a")):
+        for call in (
+            ("remove", "no-such0"),
+            ("set_mtu", "no-such0", 1300),
+            ("set_alias", "no-such0", "a"),
+            ("set_gateway_link", "no-such0", False),
+        ):
             with pytest.raises(LinkUnusable, match="does not belong to Plait"):
                 await channel.call(*call)
         for call in (("remove",), ("remove", 1), ("close",)):

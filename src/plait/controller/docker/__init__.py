@@ -3,5 +3,6 @@
     Docker --plugin calls--> relay.py --TLS--> remote_docker.py --> docker --> store
     Docker, links <--------- relay.py <------- remote_docker.py <-- questions, veths
 
-channel.py  calls in both directions on the relay's connection
+channel.py         calls in both directions on the relay's connection
+gateway_bridge.py  the relay's part in containers' egress
 """

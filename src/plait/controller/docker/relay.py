@@ -17,10 +17,12 @@ from pathlib import Path
 
 import structlog
 
+from plait.controller.docker import gateway_bridge
 from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE
 from plait.net.docker.activation import EngineSocket
+from plait.net.docker.containers import ListedContainer
 from plait.net.host_links import HostLinks
 from plait.net.http_server import HttpResponse
 from plait.net.isolation import seal
@@ -60,6 +62,7 @@ class Relay:
         self._patience_s = patience_s
         self._driving: Channel | None = None
         self._has_driver = asyncio.Event()
+        self._guard = gateway_bridge.TunnelGuard()
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -83,6 +86,7 @@ class Relay:
         """Run for ever: keep one connection to each of the switch's managers."""
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
+            tasks.create_task(self._guard.run())
             async for pool in pools:
                 for former in calls.keys() - pool:
                     calls.pop(former).cancel()
@@ -108,7 +112,11 @@ class Relay:
             self._has_driver.set()
 
         host_side = HostSide(self._engine)
-        channel.handlers = {**host_side.handlers(), "ask_here": ask_here}
+        channel.handlers = {
+            **host_side.handlers(),
+            "ask_here": ask_here,
+            "guard_tunnels": self._guard.guard_tunnels,
+        }
         try:
             await channel.run()
         finally:
@@ -171,7 +179,8 @@ class HostSide:
     def handlers(self) -> Handlers:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.begin_request, self.read_answer, self.end_request
-        return {each.__name__: each for each in (*of_links, self.reached, *of_engine)}
+        of_gateway = self.saved_container, self.set_gateway_link
+        return {each.__name__: each for each in (*of_links, self.reached, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
         """End the requests that the controller has left open."""
@@ -197,6 +206,9 @@ class HostSide:
         await self._links.set_mtu(_ours(interface), mtu_bytes)
 
     async def remove(self, device: str) -> bool:
+        """Remove a link. A container that still has it loses its gateway, which only this link can find."""
+        with suppress(OSError):  # The container is ending.
+            await self.set_gateway_link(device, False)
         return await self._links.remove(_ours(device))
 
     async def aliases(self, prefix: str) -> dict[str, str]:
@@ -205,7 +217,13 @@ class HostSide:
     async def reached(self) -> list[Reached]:
         return await self._links.reached()
 
+    async def set_gateway_link(self, device: str, is_up: bool) -> bool:
+        return await asyncio.to_thread(gateway_bridge.set_link, _ours(device), is_up=is_up)
+
     # -- Docker
+
+    async def saved_container(self, sandbox: str) -> ListedContainer | None:
+        return await asyncio.to_thread(gateway_bridge.saved_container, sandbox)
 
     async def begin_request(self, method: str, target: str) -> int:
         """Return a number for the request, once Docker's answer has begun. Raises OSError, HttpError."""

@@ -4,7 +4,7 @@ import asyncio
 import dataclasses
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import structlog
 
@@ -15,6 +15,7 @@ from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
 from plait.model.messages import Message
+from plait.net.docker.containers import ListedContainer
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 
@@ -66,6 +67,28 @@ class _RelayedLinks(HostLinks):
         yield
 
 
+class _RelayedBridge:
+    """The `GatewayBridge` of the host on `line`."""
+
+    def __init__(self, line: HostConnections) -> None:
+        self._line = line
+
+    async def saved_container(self, sandbox: str) -> ListedContainer | None:
+        saved = cast(type[ListedContainer], ListedContainer | None)
+        return await _relay(self._line).call("saved_container", sandbox, returns=saved)
+
+    async def guard_tunnels(self, udp_ports: tuple[int, ...]) -> None:
+        await _relay(self._line).call("guard_tunnels", udp_ports)
+
+    async def set_gateway_link(self, device: str, is_up: bool) -> bool:
+        try:
+            return await _relay(self._line).call("set_gateway_link", device, is_up, returns=bool)
+        except OSError as error:
+            if str(error).startswith("no call "):
+                return False  # A relay before version 0.3 gives no container the gateway.
+            raise
+
+
 class RemoteDocker(Part):
     """Serves the relay of the host on `line`, each time that it connects."""
 
@@ -73,7 +96,7 @@ class RemoteDocker(Part):
         self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)
         self._line = line
         self._attachments = Attachments(site)
-        self._docker = DockerPlugin(site, self._attachments)
+        self._docker = DockerPlugin(site, self._attachments, _RelayedBridge(line))
 
     async def run(self) -> None:
         """Run for ever."""

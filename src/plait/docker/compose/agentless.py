@@ -5,7 +5,13 @@ The override file defines the networks there, and Compose recreates the containe
 
 from dataclasses import replace
 
+import msgspec
+
+from plait.docker.adoption import firewall
+from plait.docker.adoption.facts import Kernel, Server
 from plait.docker.adoption.plan import Plan as NetworkPlan
+from plait.docker.adoption.plan import Step as NetworkStep
+from plait.docker.adoption.records import Adoption
 from plait.docker.compose import obstacles, planner, steps
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.decision import Request, decide, file_warnings
@@ -17,13 +23,19 @@ from plait.frontends.engines import options
 from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
+    DRIVER,
     plait_name,
 )
+from plait.model.messages import Message
 from plait.net.docker.containers import Container
 
+_WITHOUT_GATEWAY = "# This host is not the gateway, because its firewall had rules for the project's bridges."
 
-def plan_move(project: Project, cluster: ClusterFacts, resolver: Resolver, request: Request) -> Plan:
-    config, file = project.config, network_file(project.config)
+
+def plan_move(
+    project: Project, cluster: ClusterFacts, resolver: Resolver, request: Request, kernel: Kernel
+) -> Plan:
+    config, file = project.config, _guarded_file(project, kernel)
     names = {network.name: name_in_plait(network) for network in config.movable_networks}
     decision = decide(project, cluster, NetworkPlan(warnings=[*file.remarks], networks=names), request)
     bridges = [name for name in names if project.driver(name) == BRIDGE]
@@ -68,7 +80,28 @@ def plan_move(project: Project, cluster: ClusterFacts, resolver: Resolver, reque
     return planner.as_plan(decision, planned, texts, warnings)
 
 
-def network_file(config: Config) -> OverrideFile:
+def _guarded_file(project: Project, kernel: Kernel) -> OverrideFile:
+    """Return the `network_file`, without the host's gateway if that would open what a bridge has closed."""
+    trial = NetworkPlan()
+    for network in project.config.movable_networks:
+        if project.driver(network.name) == BRIDGE and not network.internal:
+            bridge = project.networks[network.name].definition
+            wanted = msgspec.structs.replace(bridge, driver=DRIVER, options={"plait.gateway": "docker"})
+            trial.steps.append(NetworkStep("adopt", Adoption(bridge=bridge, wanted=wanted)))
+    firewall.check(trial, Server(host="", networks=project.networks, containers=project.containers), kernel)
+    reasons = [Message.quoting(obstacle).problem for obstacle in trial.obstacles]
+    if trial.steps:
+        reasons += (f"the firewall can't be read ({failure})" for failure in kernel.failures)
+    if not reasons and _WITHOUT_GATEWAY not in project.files.before.override:
+        return network_file(project.config)
+
+    file = network_file(project.config, {"plait.gateway": "plait"})
+    remedy = "give docker_gwbridge the same rules, and the networks the option plait.gateway=docker"
+    remarks = (Message(f"the containers get no egress and no -p, because {why}", remedy) for why in reasons)
+    return replace(file, lines=(_WITHOUT_GATEWAY, *file.lines), remarks=(*file.remarks, *remarks))
+
+
+def network_file(config: Config, defaults: dict[str, str] | None = None) -> OverrideFile:
     """Return the part of the override file that gives the networks to Plait."""
     networks = {
         key: ComposeNetwork(
@@ -82,7 +115,7 @@ def network_file(config: Config) -> OverrideFile:
         )
         for key, network in config.used_networks.items()
     }
-    file = override_of(ComposeProject(config.name, networks, {}))
+    file = override_of(ComposeProject(config.name, networks, {}), defaults)
     if file.refusals:
         raise Invalid(file.refusals[0])
     return file

@@ -8,7 +8,7 @@ from tempfile import NamedTemporaryFile
 from typing import NamedTuple
 
 from plait.docker.adoption import adopting
-from plait.docker.adoption.facts import Selection
+from plait.docker.adoption.facts import Selection, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import agentless, planner, reading, steps, undoing
 from plait.docker.compose.decision import Request
@@ -54,7 +54,7 @@ class Mover:
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
             zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
             resolver = Resolver(zone, default_setting("search"), default_setting("options"))
-            plan = agentless.plan_move(project, cluster, resolver, request)
+            plan = agentless.plan_move(project, cluster, resolver, request, read_kernel(()))
         else:
             networks = caller.run(partial(self._plan_networks, renumber=renumber))
             cluster = self._read_cluster(project.agent.host)

@@ -45,8 +45,8 @@ class Resolver:
     options: Sequence[str] = ()
 
 
-def override_of(project: ComposeProject) -> OverrideFile:
-    """Return the file for the networks. Raises Invalid if none can be moved."""
+def override_of(project: ComposeProject, defaults: Mapping[str, str] | None = None) -> OverrideFile:
+    """Return the networks' file, with `defaults` for their options. Raises Invalid if none can be moved."""
     stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
     moved = {key: network for key, network in project.networks.items() if key not in stays}
     remarks = [f"network {key!r} stays as it is, because {reason}" for key, reason in stays.items()]
@@ -58,7 +58,9 @@ def override_of(project: ComposeProject) -> OverrideFile:
         for key, network in moved.items()
         if _BRIDGE_NAME in network.options
     ]
-    networks = [line for key, network in moved.items() for line in _network_lines(key, network)]
+    networks = [
+        line for key, network in moved.items() for line in _network_lines(key, network, defaults or {})
+    ]
     services = list(_service_lines(project, moved))
     refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
     return OverrideFile(
@@ -87,8 +89,9 @@ def _refusals(network: ComposeNetwork) -> Iterator[str]:
         yield str(error)
 
 
-def _network_lines(key: str, network: ComposeNetwork) -> Iterator[str]:
+def _network_lines(key: str, network: ComposeNetwork, defaults: Mapping[str, str]) -> Iterator[str]:
     options = {_NAME_OPTION: network.options.get(_NAME_OPTION) or plait_name(network.name)}
+    options |= {name: value for name, value in defaults.items() if name not in network.options}
     tag = ""
     if _BRIDGE_NAME in network.options:
         options = {name: value for name, value in network.options.items() if name != _BRIDGE_NAME} | options

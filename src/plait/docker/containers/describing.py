@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.driver.endpoints import DockerEndpoints
+from plait.docker.driver.host_gateway import HostGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import interface_prefix
 from plait.docker.swarm.catalog import Catalogs
@@ -78,6 +79,7 @@ class Describer:
     engine: DockerEngine
     reconciler: ContainerReconciler
     catalogs: Catalogs
+    gateway: HostGateway | None
 
     async def describe(
         self, container: Inspected, members: Sequence[Member], losses: Collection[str]
@@ -120,7 +122,10 @@ class Describer:
             ) is not None:
                 problems.append(Message(f"runs without its port, because {reason}", "restart it"))
         endpoints = (*routed, *others)
-        if endpoints and len(endpoints) == len(container.joined) and not foreign:
+        if self.gateway and await self.gateway.follow(container, has_foreign_egress=any(foreign.values())):
+            foreign[GATEWAY_BRIDGE] = True
+        is_reported = self.gateway is not None and container.id in self.gateway.lacking
+        if endpoints and len(endpoints) == len(container.joined) and not foreign and not is_reported:
             problems += _route_problems(container, has_egress=bool(routed))
         egress = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE
         if endpoints and egress in foreign and any(member.settings.published for member in members):

@@ -27,6 +27,7 @@ from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
 from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
+from plait.docker.driver.host_gateway import HostGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.published import PublishedPorts
 from plait.docker.driver.starting import StartingContainers
@@ -83,6 +84,7 @@ class ContainerFollower:
         refused: RefusedStarts,
         published: PublishedPorts,
         roster: Roster,
+        gateway: HostGateway | None,
     ) -> None:
         self._site = site
         self._attachments = attachments
@@ -97,7 +99,12 @@ class ContainerFollower:
         self._reconciler = attachments.containers
         self._queue = attachments.containers.queue
         self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
-        self._describer = Describer(site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs)
+        self._describer = Describer(
+            site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs, gateway
+        )
+        self._gateway = gateway
+        if gateway is not None:
+            gateway.on_doubt = self._inspect_later
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
         self.guard = PlacementGuard(site, self._engine, self._queue)
@@ -122,6 +129,7 @@ class ContainerFollower:
 
     async def run(self) -> None:
         """Until cancelled."""
+        self._starting.has_started = False  # A relay's host may have rebooted since the last run.
         await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
@@ -337,6 +345,8 @@ class ContainerFollower:
         self._roster.put(id, None if container is None else await self._roster_entry(container))
         if container is None or container.owner is not None or not container.state.running:
             self._reconciler.forget(id)
+            if self._gateway is not None:
+                self._gateway.forget(id)
             return []
         of_service = await self._swarm.catalogs.labels_of(container.labels)
         if of_service is None and not any(

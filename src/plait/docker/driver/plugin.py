@@ -25,6 +25,7 @@ from plait.docker.containers.follower import ContainerFollower
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
 from plait.docker.driver.endpoints import DockerEndpoints
+from plait.docker.driver.host_gateway import GatewayBridge, HostGateway
 from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
     FIXED,
@@ -99,9 +100,9 @@ def _pool_reply(pool: GivenPool) -> Reply:
 
 
 class DockerPlugin(Part):
-    """Docker's driver for networks and their addresses, on this host."""
+    """Docker's driver for networks and their addresses. Only a host without an agent has a `bridge`."""
 
-    def __init__(self, site: Site, attachments: Attachments) -> None:
+    def __init__(self, site: Site, attachments: Attachments, bridge: GatewayBridge | None = None) -> None:
         self._site = site
         self._engine = site.docker_engine()
         self._starting = StartingContainers(self._engine)
@@ -109,6 +110,9 @@ class DockerPlugin(Part):
         self.networks = DockerNetworks(site)
         self._roster = Roster(site, self._reconciler.queue)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
+        self._gateway: HostGateway | None = None
+        if bridge is not None:
+            self._gateway = HostGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
         self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
@@ -122,6 +126,7 @@ class DockerPlugin(Part):
             self._refused,
             self._published,
             self._roster,
+            self._gateway,
         )
         self._remove_network = self.networks.remove
         if site.ask_docker is None:
@@ -301,6 +306,8 @@ class DockerPlugin(Part):
 
     async def _delete_endpoint(self, request: EndpointRequest) -> Reply:
         await self.endpoints.remove(request.endpoint_id)
+        if self._gateway is not None:
+            self._gateway.forget_endpoint(request.endpoint_id)
         return NOTHING
 
     async def _join(self, request: EndpointRequest) -> Reply:
@@ -308,12 +315,13 @@ class DockerPlugin(Part):
         await self._containers.guard.check_start(docker, request.endpoint_id)
         facts = self._reconciler.facts(docker.project, docker.network)
         is_gateway = await self._is_gateway(docker)
-        starting = await self._starting.candidates(
+        saved = await self._gateway.starting(request.sandbox_key) if self._gateway else None
+        starting = saved or await self._starting.candidates(
             docker.id,
             request.endpoint_id,
             self.networks.names,
             facts,
-            by_networks=is_gateway is None or docker.has_docker_gateway,
+            by_networks=is_gateway is None or docker.has_docker_gateway or docker.allows_host_gateway,
         )
         if (groups := await self._first_groups(docker, starting, request.sandbox_key)) is None:
             try:
@@ -324,7 +332,14 @@ class DockerPlugin(Part):
                 ) from None
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
         others = other_networks(starting, docker.id, self.networks.names)
-        if is_gateway is None:
+        has_docker_gateway = docker.has_docker_gateway
+        if self._gateway is not None and not has_docker_gateway:
+            has_docker_gateway = await self._gateway.admits(
+                docker, request.endpoint_id, attached.port, starting
+            )
+        if has_docker_gateway:
+            is_gateway = False
+        elif is_gateway is None:
             publishes = request.published or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
             # A physical gateway gives egress, but publishes no ports.
             has_egress = not publishes and await network_has_egress(
@@ -349,7 +364,7 @@ class DockerPlugin(Part):
                 for route in routes
             ],
             # Docker adds a bridge of its own to every container whose network has no gateway.
-            "DisableGatewayService": not docker.has_docker_gateway,
+            "DisableGatewayService": not has_docker_gateway,
         }
 
     async def _first_groups(
@@ -392,7 +407,7 @@ class DockerPlugin(Part):
         return False if docker.is_internal and network and network.is_internal and not has_appliance else None
 
     async def _publish(self, request: EndpointRequest) -> Reply:
-        if request.published:
+        if request.published and not (self._gateway and self._gateway.publishes(request.endpoint_id)):
             docker = await self.networks.get(request.network_id)
             port = await self.endpoints.port(request.endpoint_id)
             if port is not None and not docker.has_docker_gateway:

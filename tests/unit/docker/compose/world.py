@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from plait.docker.adoption.facts import Kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption, HostState
@@ -129,11 +130,15 @@ class Host:
                 runs_on.setdefault(service, []).append(host.name)
         return ClusterFacts(host=self.name, stored=self.world.stored, runs_on=runs_on)
 
-    def plan(self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=()) -> steps.Plan:
+    def plan(
+        self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=(), kernel=None
+    ) -> steps.Plan:
         request = Request(choice or (Choice.EXACTLY if named else Choice.AS_BEFORE), frozenset(named), starts)
         project, cluster = project or self.project(), cluster or self.cluster()
         if not self.has_agent:
-            return agentless.plan_move(project, cluster, Resolver("plait.internal"), request)
+            return agentless.plan_move(
+                project, cluster, Resolver("plait.internal"), request, kernel or Kernel()
+            )
         networks = NetworkPlan(networks={NETWORK: NETWORK}, obstacles=[*obstacles])
         if self.driver != "plait":
             networks.steps.append(
