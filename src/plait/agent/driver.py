@@ -53,6 +53,7 @@ from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
 from plait.model.policy import GROUPS_CONTAINERS
+from plait.model.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
@@ -313,6 +314,11 @@ class Driver:
             "set the same value on all hosts"
             + ("" if self.config.encryption is Encryption.OFF else ", and the same mesh_network"),
         )
+        if self.rundir is None:
+            problem = Message(
+                problem.problem,
+                f"run 'sh {HOST_FOLDER}/leave.sh' there; then {needs_agent(self.config.host)}",
+            )
         self.engine.faults.set_state("encryption", problem if names else "ok")
 
     def _on_host_name_claim(self, is_ours: bool) -> None:
@@ -380,6 +386,7 @@ class Driver:
             abilities=(
                 *_ABILITIES,
                 *offloads,
+                *(() if Plane.WATCH in self.config.reach else (WITHOUT_WATCH,)),
                 *(ability for part in self.parts for ability in part.abilities),
             ),
             uplinks=tuple(sorted({mapping.physical for mapping in self.config.bridge_mappings})),

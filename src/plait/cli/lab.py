@@ -25,7 +25,7 @@ from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 
 LAB_VARIABLE = "PLAIT_LAB"
-_DEMOS = ("evpn", "swarm")
+_DEMOS = ("controllers", "evpn", "swarm")
 """The demo NAME has a module `plait.lab.demo.demo_NAME` with `main(lab_name)`, and a row in scripts/demo."""
 
 _which = click.option(
@@ -100,6 +100,7 @@ def lab(ctx: click.Context) -> None:
     help="Add a DNS server, a CA, an HTTPS proxy on h1, and a laptop; implies --cluster.",
 )
 @click.option("--evpn", is_flag=True, help="Add a rack with FRR and one machine; implies --cluster.")
+@click.option("--direct", is_flag=True, help="Give the hosts address ranges for the direct transport.")
 @click.option("--no-agents", is_flag=True, help="Do not start the agents; start them yourself.")
 @click.option(
     "--controllers",
@@ -120,10 +121,13 @@ def up(
     docker: bool,
     internet: bool,
     evpn: bool,
+    direct: bool,
     no_agents: bool,
     controllers: int,
 ) -> None:
     """Create a lab, and start an agent on every host."""
+    if direct:
+        refuse_given("cluster", "encryption", "hidden", "internet", "evpn", beside="--direct")
     if internet:
         refuse_given("outside", "hidden", "v6_underlay", "no_agents", "controllers", beside="--internet")
         require(*PROGRAMS)
@@ -137,6 +141,7 @@ def up(
         name,
         hosts=hosts + 1 if evpn and hosts > 0 else hosts,
         rack=evpn,
+        direct=direct,
         store=store or ("etcd" if cluster else "sqlite"),
         underlay_mtu_bytes=underlay_mtu,
         v6_underlay=v6_underlay,
@@ -153,8 +158,7 @@ def up(
             made.start_agents(docker=docker, dns_upstreams=FAR_V4)
         elif not no_agents:
             made.start_agents(docker=docker)
-        if not controllers:
-            made.enable_host_uplink()
+        made.enable_host_uplink()
         if docker:
             start_engines(made.members.values(), AS_INSTALLED)
         if internet:
@@ -185,6 +189,8 @@ def up(
             f"{last.name} is a rack at {last.address} in AS {rack.ASN}; "
             f"its {rack.MACHINE!r} has {' and '.join(rack.ADDRESSES)} in VNI {rack.VNI}"
         )
+    if direct:
+        lines.append("networks with '--transport direct' cross the underlay without tunnels")
     lines.append(f"next: eval $(plait lab env --name {made.name})")
     _printer().answer({"name": made.name, "hosts": list(made.hosts), "store": made.settings.store_url}, lines)
 

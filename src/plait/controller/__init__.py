@@ -6,6 +6,7 @@
 
 controller.py      the process
 certificates.py    the pool's CA and certificates; enrolment.py gives one to a host
-remote_switch.py  a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
+scripts.py         the scripts by which a server joins and leaves
+remote_switch.py   a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
 docker/            Docker, by a relay on the host
 """

@@ -1,8 +1,7 @@
-"""Add a host to the pool: its certificate, its record, and the commands that connect its switch."""
+"""Add a host to the pool: its certificate, its record, and the script that connects its switch."""
 
-import shlex
 import time
-from collections.abc import Collection
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -11,19 +10,48 @@ from plait.cluster import files
 from plait.cluster.pki import certificates
 from plait.controller.certificates import PoolCA
 from plait.controller.driven_host import config_of
-from plait.intent.cluster.host_states import read_pool
+from plait.controller.scripts import AUTHORITY, CERTIFICATE, KEY, join_script
+from plait.intent.cluster.host_states import HostState, read_pool
 from plait.intent.cluster.hosts import add_host
-from plait.intent.errors import IntentError
+from plait.intent.errors import IntentError, some
 from plait.model.checks import Invalid
-from plait.model.pool import AgentlessHost, Controller
+from plait.model.host_uplink import version_of
+from plait.model.messages import Message
+from plait.model.pool import WITHOUT_WATCH, AgentlessHost, Controller, needs_agent
 from plait.store.api import Store
 
-KEY, CERTIFICATE, AUTHORITY = "host.key", "host.crt", "ca.crt"
-"""A host's files, in the order of `ovs-vsctl set-ssl`."""
-ON_HOST = Path("/etc/openvswitch/plait")
-_PROBE = "--inactivity-probe=10000"
-"""Probes are all that an idle controller works for. These are half as many as by default, and still find a
-controller whose machine has rebooted before its grace period ends."""
+SCRIPT = "join.sh"
+
+
+def warnings(host: AgentlessHost, known: Iterable[HostState]) -> Iterator[Message]:
+    """Yield the reasons for which a new host will not reach others of the cluster."""
+    encrypting, of_other_version, without_watch = [], [], []
+    for state in known:
+        name, address = state.host.name, None
+        if name == host.name:
+            continue
+        if state.live is not None and state.live.encryption:
+            encrypting.append(name)
+            continue
+        if state.agentless is not None:
+            address = state.agentless.underlay_address
+        elif state.live is not None:
+            address = state.live.vtep
+        if address == host.underlay_address and not host.direct_nat:
+            remedy = f"choose another --underlay-address, or run 'plait host delete {name}'"
+            yield Message(f"{host.name} can't reach {name}, because both have the address {address}", remedy)
+        elif address is not None and version_of(address) != version_of(host.underlay_address):
+            of_other_version.append(name)
+        if state.live is not None and WITHOUT_WATCH in state.live.abilities:
+            without_watch.append(name)
+
+    for names, reason, remedy in (
+        (encrypting, "a host without an agent can't encrypt", needs_agent(host.name)),
+        (of_other_version, "their addresses differ in the IP version", "choose another --underlay-address"),
+        (without_watch, "it has only the reach plane watch", "add watch to the option reach there"),
+    ):
+        if names:
+            yield Message(f"{host.name} can't reach {some('host', names)}, because {reason}", remedy)
 
 
 async def enrol(
@@ -44,7 +72,8 @@ async def enrol(
     controllers = list((await read_pool(store)).controllers.values())
     if not controllers:
         raise IntentError(
-            "no controller is running, so the host could not connect to any", "start 'plait controller' first"
+            "no controller is running, so the host could not connect to any",
+            "run 'systemctl enable --now plait-controller' first",
         )
     authority.refuse_other(controllers)
     identity = authority.issue(host.name, time.time())
@@ -53,26 +82,13 @@ async def enrol(
         CERTIFICATE: identity.certificate,
         AUTHORITY: authority.identity.certificate,
     }
+    contents[SCRIPT] = join_script(host, controllers, contents, now=time.time()).encode()
     try:
         files.Files(folder).check_room()
         pinned = replace(host, certificate=certificates.fingerprint(identity.certificate))
         await add_host(store, pinned, replaces=replaces)
         for name, content in contents.items():
-            files.write(folder / name, content, mode=0o600 if name == KEY else 0o644)
+            files.write(folder / name, content, mode=0o600 if name in (KEY, SCRIPT) else 0o644)
     except OSError as error:
         raise Invalid(f"{folder} can't be written: {error.strerror}", "choose another folder") from None
     return controllers
-
-
-def commands(host: AgentlessHost, controllers: Collection[Controller], folder: Path = ON_HOST) -> list[str]:
-    """Return the commands that connect a host's switch to the pool. Its files are in `folder` there."""
-    ordered = sorted(controllers, key=lambda each: each.name)
-    identity = [str(folder / name) for name in (KEY, CERTIFICATE, AUTHORITY)]
-    database = ["set-ssl", *identity, "--", _PROBE, "set-manager", *(each.ovsdb_target for each in ordered)]
-    # Without `secure` a switch floods while no controller answers.
-    settings = f"datapath_type={host.datapath}", "fail_mode=secure", "other_config:disable-in-band=true"
-    bridge = [
-        *("--may-exist", "add-br", host.bridge, "--", "set", "bridge", host.bridge, *settings),
-        *("--", _PROBE, "set-controller", host.bridge, *(each.openflow_target for each in ordered)),
-    ]
-    return [shlex.join(["ovs-vsctl", *words]) for words in (database, bridge)]

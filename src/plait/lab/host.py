@@ -116,8 +116,17 @@ class LabHost:
         digest = digest_of(ovsdb=self._ovsdb, bridge=BRIDGE, host=host)
         return self.services_of(host).namespace, namespace_of(digest), DeviceNamespace(digest).name
 
+    @property
+    def bridge_mappings(self) -> tuple[str, ...]:
+        outside = (f"{PHYSICAL}:{OUTSIDE_BRIDGE}",) if self._settings.outside else ()
+        return (*outside, f"underlay:{UNDERLAY_BRIDGE}") if self._settings.direct else outside
+
     def agent_config(self) -> dict[str, str | int | float | bool]:
-        uplinks = {"bridge_mappings": f"{PHYSICAL}:{OUTSIDE_BRIDGE}"} if self._settings.outside else {}
+        lists = {
+            "bridge_mappings": self.bridge_mappings,
+            "direct_ranges": self._settings.direct_ranges(self.index),
+        }
+        uplinks = {name: ",".join(values) for name, values in lists.items() if values}
         return {
             "host": self.name,
             "store": self._settings.agents_store_url,

@@ -89,6 +89,7 @@ class Lab:
         cluster: bool = False,
         offload: bool = False,
         rack: bool = False,
+        direct: bool = False,
         persistent: bool = False,
     ) -> "Lab":
         """Make a lab, without agents yet; `outside` gives its hosts uplinks (see outside.py), and `provider`
@@ -130,6 +131,7 @@ class Lab:
             provider=provider,
             cluster=cluster,
             rack=rack,
+            direct=direct,
             offload=is_in_kernel and (offload or os.environ.get("PLAIT_LAB_OFFLOAD") == "on"),
         )
         require(*(("wg", "wireguard-go", "nft") if wanted.encryption else ()))
@@ -431,6 +433,8 @@ class Lab:
             self.outside.make(hosts)
         if self.settings.provider:
             self.provider.make(hosts)
+            if self.settings.direct:
+                self.provider.remove_filter()
         if self.settings.store != "sqlite":
             self.storage.open_to_outside(entrance)
         with ThreadPoolExecutor(max_workers=min(len(hosts) + 1, 8)) as pool:

@@ -14,10 +14,11 @@ from msgspec.structs import replace
 
 from plait.controller.assignment import assign_hosts
 from plait.controller.certificates import PoolCA
-from plait.controller.enrolment import commands, enrol
+from plait.controller.enrolment import enrol
+from plait.controller.scripts import commands
 from plait.intent.cluster.host_states import Pool, read_pool
 from plait.lab.errors import LabError
-from plait.lab.host import OUTSIDE_BRIDGE, PHYSICAL, POOL, LabHost, plait_command
+from plait.lab.host import POOL, LabHost, plait_command
 from plait.lab.processes import Process, spawn
 from plait.lab.waiting import wait_until
 from plait.model.pool import OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
@@ -91,7 +92,8 @@ class LabPool:
             underlay_address=host.address,
             underlay_mtu_bytes=settings.underlay_mtu_bytes,
             datapath=settings.datapath,
-            bridge_mappings=(f"{PHYSICAL}:{OUTSIDE_BRIDGE}",) if settings.outside else (),
+            bridge_mappings=host.bridge_mappings,
+            direct_ranges=settings.direct_ranges(host.index),
             docker=docker,
         )
         record = replace(record, **options)
@@ -103,6 +105,19 @@ class LabPool:
             host.switch.vsctl(*shlex.split(command)[1:])
         if docker and not replaces:
             self.start_relay(host)
+
+    def add_arguments(self, host: LabHost) -> list[str]:
+        """Return the arguments of `plait host add` itself, whose script waits some seconds longer."""
+        settings = self._lab.settings
+        return [
+            host.name,
+            f"--underlay-address={host.address}",
+            f"--datapath={settings.datapath}",
+            f"--authority={self.authority}",
+            f"--files={host.pki}",
+            *(f"--bridge-mapping={mapping}" for mapping in host.bridge_mappings),
+            *(f"--direct-range={prefix}" for prefix in settings.direct_ranges(host.index)),
+        ]
 
     def start_relay(self, host: LabHost) -> Process:
         """Start `plait docker relay` on a host."""

@@ -73,7 +73,7 @@ class Provider:
             self._nft(f"insert rule {_TABLE} ports {'ip6' if ':' in each else 'ip'} saddr {each} accept")
 
     def remove_filter(self) -> None:
-        """Let all frames pass uncounted, for benchmarks."""
+        """Let all frames pass uncounted, for benchmarks and the direct transport."""
         self._nft("delete", "table", *_TABLE.split())
 
     def _filter(self, host: LabHost) -> Iterable[str]:

@@ -8,6 +8,7 @@ from plait.net.vswitch.types import USERSPACE, PortIo
 
 STORES = ("sqlite", "etcd", "redis", "valkey", "postgresql", "ovsdb", "zookeeper", "nats")
 MAX_HOSTS = 250
+_MAX_DIRECT_HOSTS = 6
 NAT, HIDDEN = "10.1.0.1", "10.1.0.2"
 """The addresses of a NAT and of the host behind it: the same ones behind each, as in many homes."""
 HIDDEN_PREFIX_LENGTH = 24
@@ -25,6 +26,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     `cluster`: whether hosts are configured as by `plait cluster init`.
     `offload`: whether the switches offload their flows to tc, in software.
     `rack`: whether the last host is a rack, which runs FRR instead of an agent (`rack.py`).
+    `direct`: whether hosts have ranges for the direct transport.
     Addresses of the underlay are the same in every lab: each has a fabric of its own.
     """
 
@@ -48,6 +50,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     cluster: bool = False
     offload: bool = False
     rack: bool = False
+    direct: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "lab")
@@ -64,6 +67,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         if self.provider and (self.outside or self.hidden or self.v6_underlay):
             raise Invalid(
                 "hosts of a provider have one NIC with IPv4", "choose no uplinks, NAT or IPv6 underlay"
+            )
+        if self.direct and self.encryption:
+            raise Invalid("the direct transport can't be encrypted", "choose one of them")
+        if self.direct and self.hosts > _MAX_DIRECT_HOSTS:
+            raise Invalid(
+                f"the underlay has no direct ranges for {self.hosts} hosts",
+                f"choose 1 to {_MAX_DIRECT_HOSTS}",
             )
         least = 1280 if self.v6_underlay else 576
         if not least <= self.underlay_mtu_bytes <= 65535:
@@ -103,6 +113,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         # Rented servers have public addresses. Plait treats those for examples (RFC 5737) as public.
         prefix = "203.0.113" if self.cluster and self.provider else "172.16.0"
         return f"{prefix}.{index or 254}"
+
+    def direct_ranges(self, index: int) -> tuple[str, ...]:
+        """Return the addresses of host `index` for the direct transport."""
+        return (f"172.16.0.{32 * index}/27", f"fd00:16::{index}:0/112") if self.direct else ()
 
     def public_v6(self, index: int) -> str:
         """Return the IPv6 address that a provider gives host `index`; 0 is the gateway."""

@@ -10,6 +10,10 @@ from plait.model.mesh import endpoint_text
 OPENFLOW_PORT, OVSDB_PORT = 6653, 6640
 """The ports that IANA assigned."""
 DATAPATHS = ("system", "netdev")
+HOST_FOLDER = "/etc/openvswitch/plait"
+"""A host's key, its certificates, and the script that undoes its joining."""
+WITHOUT_WATCH = "without-watch"
+"""Among the abilities of a host that lacks the only reach plane of hosts without an agent."""
 _UNDERLAY_MTUS = range(1280, 65536)
 
 _LACKS = (
@@ -17,6 +21,7 @@ _LACKS = (
     "metadata for guests",
     "DNS over TCP",
     "encryption",
+    "the host uplink (only Docker's containers without security groups have egress and -p)",
     "metrics for Prometheus",
     "confirmation by the switch's cache (--wait may return a moment early)",
 )
@@ -25,6 +30,14 @@ _USERSPACE_LACKS = (
     "flushes of cached flows (one may outlive a removed rule, as seen in Open vSwitch 3.1)",
     "the fast path",
 )
+
+
+def needs_agent(host: str) -> str:
+    """Return the remedy for a host without an agent in a cluster that encrypts."""
+    return (
+        f"run 'plait host delete {host}' and join it with an agent ('plait cluster token'), "
+        "or use a cluster from 'plait cluster init --encryption off'"
+    )
 
 
 class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):

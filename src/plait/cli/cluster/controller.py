@@ -34,12 +34,17 @@ _authority_option = click.option(
 
 
 class AddedHost(TypedDict):
-    """A host without an agent: the folder with its files, the commands to run there, and what it lacks."""
+    """A host without an agent: the folder with its files, the path of its script, and what it lacks.
+
+    `commands` connect a switch that has the files, without the script. `warnings` name unreachable hosts.
+    """
 
     name: str
     files: str
     commands: list[str]
     lacks: list[str]
+    script: str
+    warnings: list[str]
 
 
 @click.group(
@@ -177,7 +182,10 @@ def init(session: Session, authority: Path) -> None:
 controller.add_command(controllers)
 
 
-@local_command("plait host add h4 --underlay-address 192.0.2.4")
+@local_command(
+    "plait host add h4 --underlay-address 192.0.2.4",
+    "plait host add h4 --underlay-address 192.0.2.4 --docker",
+)
 @click.argument("name")
 @click.option(
     "--underlay-address", required=True, metavar="ADDRESS", help="The host's tunnel endpoint (VTEP) address."
@@ -222,7 +230,7 @@ controller.add_command(controllers)
     help="Behind a NAT: the public address of the host's single address; one for each IP version.",
 )
 @click.option(
-    "--files", type=_FOLDER, help="The folder for the host's key and certificates [default: ./NAME]."
+    "--files", type=_FOLDER, help="The folder for the host's script, key and certificates [default: ./NAME]."
 )
 @click.option(
     "--docker",
@@ -241,15 +249,24 @@ def add(
     authority: Path,
     **given: Any,
 ) -> None:
-    """Add a host without an agent, and print the commands that connect its switch to the controllers."""
+    """Add a host without an agent, and print the script that connects it to the controllers.
+
+    Paste the script into a root shell on the host, or pipe it to 'ssh root@HOST sh'. It has the host's key,
+    is safe to run again, and prints how to undo it.
+    """
     from plait.controller.certificates import PoolCA
-    from plait.controller.enrolment import ON_HOST, commands, enrol
+    from plait.controller.enrolment import SCRIPT, enrol, warnings
+    from plait.controller.scripts import commands
 
     address = str(checks.ip(underlay_address, "underlay address"))
     host = AgentlessHost(certificate="", underlay_address=address, underlay_mtu_bytes=underlay_mtu, **given)
     signing, folder = PoolCA.read(authority), files or Path(host.name)
+    warned: list[str] = []
 
     async def work(intent: Intent) -> list[str]:
+        warned.extend(map(str, warnings(host, await intent.hosts.list())))
+        for warning in warned:
+            session.warn(warning)
         return commands(host, await enrol(intent.store, signing, host, folder=folder, replaces=replace))
 
     printed = session.run(work)
@@ -258,11 +275,13 @@ def add(
         "files": str(folder),
         "commands": printed,
         "lacks": list(host.lacks),
+        "script": str(folder / SCRIPT),
+        "warnings": warned,
     }
     if not session.printer.is_data:
         remark(f"{host.name} lacks, without an agent: {'; '.join(host.lacks)}")
-        remark(f"move the files in {folder} to {ON_HOST} on {host.name}, and run there:")
-    session.printer.answer(added, printed)
+        remark(f"run this script as root on {host.name}; {folder / SCRIPT} has it, too")
+    session.printer.answer(added, (folder / SCRIPT).read_text().splitlines())
 
 
 host = extended(hosts.host, add)

@@ -86,7 +86,7 @@ class Stage:
         self._printed.clear()
 
     def summary(self, began: float, page: str) -> int:
-        """Print the result and the page to go on with, and return the exit code. `began`: monotonic time."""
+        """Print the result and the guide to read next, and return the exit code. `began`: monotonic time."""
         if self.failed:
             _write(f"\n{self.failed} of {self.checked} checks FAILED: see above.")
             return 1

@@ -1,0 +1,167 @@
+"""`plait lab demo controllers`: servers that run only a switch carry two tenants without tunnels."""
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from time import monotonic
+
+from plait.controller.enrolment import SCRIPT
+from plait.flows.pipeline import Table
+from plait.lab.answering import TCP_PORT, Answering, connect
+from plait.lab.demo.demo_stage import Check, Stage
+from plait.lab.endpoint import Endpoint
+from plait.lab.errors import require
+from plait.lab.host import BRIDGE, UNDERLAY_LINK, LabHost
+from plait.lab.lab import Lab
+from plait.lab.pinger import Pinger
+from plait.lab.processes import spawn
+from plait.lab.switch import run
+from plait.lab.waiting import wait_until
+
+_SUBNETS = "--subnet=10.0.0.0/24", "--subnet=fd00::/64"
+_PING_BYTES = 1000
+_HEADERS_BYTES = 14 + 20 + 8
+"""Ethernet, IPv4 and ICMP. VXLAN would add 50."""
+
+
+def main(name: str | None = None) -> int:
+    """Play the demo in a lab of its own, and return the exit code. Raises LabError."""
+    require("tcpdump")
+    began = monotonic()
+    print("Two controllers, and three servers without an agent: ", end="", flush=True)
+    with Lab.up(name, hosts=3, direct=True) as lab:
+        lab.pool.start("h1", "h2", controllers=2)
+        print(f"up after {monotonic() - began:.0f} s", flush=True)
+        stage = Stage(lab)
+        _only_switches(stage)
+        near, far = _two_tenants(stage)
+        _capture(stage, near, far)
+        _add_host(stage, near, far)
+        _kill_controller(stage, near, far)
+        _first_packet(stage)
+    return stage.summary(began, "docs/how-to/controllers.md")
+
+
+def _only_switches(stage: Stage) -> None:
+    stage.scene("h1 and h2 know only the addresses of their controllers")
+    stage.show(stage.plait("controller", "list").splitlines())
+    checks = []
+    for host in stage.lab.hosts.values():
+        pids = run(("ip", "netns", "pids", host.namespace)).split()
+        programs = {Path("/proc", pid, "comm").read_text().strip() for pid in pids}
+        checks.append((f"{host.name} runs {sorted(programs)}", programs == {"ovs-vswitchd", "ovsdb-server"}))
+    stage.claims("the servers run ovsdb-server and ovs-vswitchd, and nothing else", checks)
+
+
+def _two_tenants(stage: Stage) -> tuple[Endpoint, Endpoint]:
+    stage.scene("Two tenants have equal addresses, and are isolated")
+    red, blue = (_tenant(stage, name, "--transport", "direct") for name in ("red", "blue"))
+    checks = [(f"both servers have {red[1].v4}", red[1].v4 == blue[1].v4)]
+    with Answering(red[1]), Answering(blue[1]):
+        for client, server in (red, blue):
+            _wait_direct(client, server)
+            answer = connect(client, server.v4, TCP_PORT)
+            checks.append((f"{client.name} is answered by {answer}", answer == server.name))
+    stage.claims(f"at {red[1].v4}, red-1 finds red-2, and blue-1 finds blue-2", checks)
+    only_blue = stage.lab.endpoint("blue-9", network="blue", host="h2", addresses=("10.0.0.9",))
+    _wait_direct(blue[0], only_blue)
+    checks = [_pings(blue[0], only_blue), ("red-1 does not", not red[0].reaches(only_blue.v4))]
+    stage.claims(f"only blue reaches {only_blue.v4}, which only blue has", checks)
+    return red
+
+
+def _capture(stage: Stage, near: Endpoint, far: Endpoint) -> None:
+    stage.scene(f"red-1 pings red-2 with {_PING_BYTES} bytes, and tcpdump reads h1's link")
+    log = stage.lab.directory / "tcpdump.log"
+    log.touch()
+    tcpdump = spawn(
+        ["tcpdump", "-Z", "root", "-elnt", "-i", UNDERLAY_LINK, f"greater {_PING_BYTES} and not tcp"],
+        name="tcpdump",
+        journal=stage.lab.journal.path,
+        log=log,
+        namespace=near.host.namespace,
+    )
+    wait_until(lambda: "listening on" in log.read_text(), "tcpdump listens", timeout_s=60)
+    near.exec("ping", "-c", "1", "-W", "10", "-s", str(_PING_BYTES), far.v4)
+    wait_until(lambda: log.read_text().count("ethertype") >= 2, "tcpdump has both frames", timeout_s=60)
+    tcpdump.kill(signal.SIGTERM)
+    frames = [line.partition("), ")[2] for line in log.read_text().splitlines() if "ethertype" in line]
+    stage.show(frame.partition(", id")[0] for frame in frames)
+    plain = f"length {_PING_BYTES + _HEADERS_BYTES}:"
+    checks = ((frame, frame.startswith(plain) and far.v4 not in frame) for frame in frames)
+    stage.claims("the frames have no tunnel header, and no address of the tenant", checks)
+
+
+def _add_host(stage: Stage, near: Endpoint, far: Endpoint) -> None:
+    stage.scene("h3 joins by one script, under a running ping")
+    lab, host = stage.lab, stage.lab.host("h3")
+    with _without_loss(stage, near, far):
+        print(f"  $ plait host add h3 --underlay-address {host.address} …", flush=True)
+        stage.prepare("host", "add", *lab.pool.add_arguments(host))
+        print(f"  h3# sh {SCRIPT}", flush=True)
+        stage.show(host.run("sh", str(host.pki / SCRIPT)).splitlines()[:1])
+        lab.pool.wait_settled(*lab.hosts)
+        _new_container(stage, "red-3", host, far)
+
+
+def _kill_controller(stage: Stage, near: Endpoint, far: Endpoint) -> None:
+    pool = stage.lab.pool
+    controller = pool.records().claims["h1"]
+    stage.scene(f"h1's controller {controller} is killed under a running ping, and the other takes over")
+    with _without_loss(stage, near, far):
+        pool.kill(controller)
+        pool.wait_settled(*stage.lab.hosts)
+        stage.show(stage.plait("controller", "list").splitlines())
+        _new_container(stage, "red-4", near.host, far)
+
+
+def _first_packet(stage: Stage) -> None:
+    stage.scene("In a network with tunnels, a switch can ask its controller about a first packet")
+    near, far = _tenant(stage, "green", "--reach", "ask")
+    stage.claim("h1's switch has no flow to green-2", holds=not _flows_to(near, far))
+    stage.claims("the first ping waits for the answer, and is not lost", [_pings(near, far)])
+    stage.claim("now the switch has the flow", holds=bool(_flows_to(near, far)))
+
+
+def _tenant(stage: Stage, name: str, *options: str) -> tuple[Endpoint, Endpoint]:
+    stage.plait("network", "create", name, *_SUBNETS, *options)
+    near = stage.lab.endpoint(f"{name}-1", network=name, host="h1")
+    return near, stage.lab.endpoint(f"{name}-2", network=name, host="h2")
+
+
+def _new_container(stage: Stage, name: str, host: LabHost, far: Endpoint) -> None:
+    new = stage.lab.endpoint(name, network="red", host=host.name)
+    _wait_direct(new, far)
+    stage.claims(f"a new container on {host.name} reaches {far.name}", [_pings(new, far)])
+
+
+@contextmanager
+def _without_loss(stage: Stage, near: Endpoint, far: Endpoint) -> Iterator[None]:
+    ping = Pinger(near.namespace, [far.v4], interval_s=0.02).start()
+    try:
+        ping.wait_answered(10)
+        yield
+        ping.wait_answered(10)
+    finally:
+        report = ping.stop(wait_s=10)
+    stage.claim(str(report), holds=report.lost == 0)
+
+
+def _pings(source: Endpoint, target: Endpoint) -> Check:
+    report = source.ping(target.v4, count=1, wait_s=10)
+    return f"{source.name} pings {target.name}: {report}", report.lost == 0
+
+
+def _flows_to(source: Endpoint, target: Endpoint) -> str:
+    flows = source.host.switch.ofctl("dump-flows", BRIDGE, f"table={Table.L2.value}").splitlines()
+    return "".join(flow for flow in flows if target.mac in flow)
+
+
+def _wait_direct(one: Endpoint, other: Endpoint) -> None:
+    direct = f"goto_table:{Table.DIRECT_SENDER.value}"
+    wait_until(
+        lambda: direct in _flows_to(one, other) and direct in _flows_to(other, one),
+        f"the hosts of {one.name} and {other.name} know their underlay addresses",
+        timeout_s=60,
+    )
