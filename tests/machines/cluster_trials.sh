@@ -59,16 +59,7 @@ renew_all() { # as their timers would, within twelve minutes
     done
 }
 
-the_underlay_moves_to_a_bridge() {
-    local host page=docs/how-to/datapath.md
-    for host in h1 h2; do
-        say "the NIC of $host goes to a bridge of Open vSwitch"
-        block $page "$(grep -n '^```interfaces' $page | cut -d: -f1)" |
-            sed "s/192.0.2.11/$(address_of $host)/; s/$(mac_of h1)/$(mac_of $host)/" >"$place/$host/root/br-ex"
-        on $host <<<'apt-get install openvswitch-switch >/dev/null; ifdown eth1
-            rm /etc/network/interfaces.d/eth1; mv br-ex /etc/network/interfaces.d; ifup br-ex'
-    done
-}
+the_underlay_moves_to_a_bridge() { move_nics_to_bridges 'h1 h2'; }
 
 namespaces_are_connected() {
     follow docs/tutorial/namespaces.md '^### [2-4]' 'h2 h3'

@@ -58,6 +58,17 @@ static_address() { # $1: device, $2: address, $3: gateway
     printf 'auto %s\niface %s inet static\n address %s/24\n gateway %s\n' "$1" "$1" "$2" "$3"
 }
 
+move_nics_to_bridges() { # $1: containers, $2: a script for sed that changes the manual's lines
+    local host page=docs/how-to/datapath.md
+    for host in $1; do
+        say "the NIC of $host goes to a bridge of Open vSwitch"
+        block $page "$(grep -n '^```interfaces' $page | cut -d: -f1)" |
+            sed "s/192.0.2.11/$(address_of "$host")/; s/$(mac_of h1)/$(mac_of "$host")/; ${2:-}" >"$place/$host/root/br-ex"
+        on "$host" <<<'apt-get install openvswitch-switch >/dev/null; ifdown eth1
+            rm /etc/network/interfaces.d/eth1; mv br-ex /etc/network/interfaces.d; ifup br-ex'
+    done
+}
+
 boot_id() { on "$1" <<<'cat /proc/sys/kernel/random/boot_id'; }
 
 await_boot() { # $1: host

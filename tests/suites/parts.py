@@ -121,6 +121,8 @@ def machines() -> Iterator[Part]:
             "notified",
             "evpn",
             "swarm",
+            "controllers",
+            "direct",
             "containers",
             "shapes",
             "release",
