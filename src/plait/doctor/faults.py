@@ -126,6 +126,11 @@ NEIGHBOUR_TABLE_SMALL = _warning(
     "{count} hosts may fill more than half of the kernel's neighbour table",
     "sysctl net.ipv{version}.neigh.default.gc_thresh3={limit}",
 )
+NEIGHBOUR_TABLE_CROWDED = _warning(
+    "neighbour-table-crowded",
+    "{count} endpoints may fill the kernel's neighbour table, which all containers share",
+    "run 'sysctl {settings}', and add that to /etc/sysctl.d",
+)
 SWITCH_TOO_OLD = FaultKind("switch-too-old", "Open vSwitch is too old", "install a newer one")
 BRIDGE_FOREIGN = FaultKind(
     "bridge-foreign", "another program uses the agent's bridge", "change option bridge"

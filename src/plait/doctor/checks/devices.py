@@ -24,6 +24,8 @@ from plait.net.vswitch.plan import moved_ports
 from plait.net.vswitch.types import Interface
 from plait.tasks import closed_after
 
+_SETTINGS = Path("/proc/sys")
+
 
 async def endpoints(facts: Facts) -> Results:
     """Endpoints' devices have the settings that the datapath needs; inside, those of named namespaces."""
@@ -34,6 +36,8 @@ async def endpoints(facts: Facts) -> Results:
     on_bridge = facts.need_database().on_bridge(config.bridge)
     plugged = {each.name for each in on_bridge if each.port_id and each.is_device and each.is_attached}
     yield counted(len(plugged), "device")
+    for finding in crowded_neighbour_tables(len(plugged)):
+        yield finding
     fast = facts.until_change(veth.existing, f"{config.ovsdb} {config.bridge} {config.host}")
     if is_userspace and (unsealed := sorted(each for each in plugged | fast if not is_sealed(each))):
         fault = faults.ENDPOINTS_REACH_HOST(devices=some("device", unsealed))
@@ -50,6 +54,20 @@ async def endpoints(facts: Facts) -> Results:
                     list, _inner_end(link, namespace, takes_offloads=takes_offloads)
                 ):
                     yield finding
+
+
+def crowded_neighbour_tables(count: int) -> Iterator[Finding]:
+    """Each container needs an entry for its gateway and for each peer, and a full table drops its packets.
+
+    The limit is one for all network namespaces, and only the first shows it. Source: ip-sysctl, gc_thresh3.
+    """
+    settings = []
+    for name in ("net.ipv4.neigh.default.gc_thresh3", "net.ipv6.neigh.default.gc_thresh3"):
+        limit = _SETTINGS / name.replace(".", "/")
+        if limit.exists() and 2 * count > int(limit.read_text()):
+            settings.append(f"{name}={16 * count}")
+    if settings:
+        yield Finding(faults.NEIGHBOUR_TABLE_CROWDED(count=count, settings=" ".join(settings)))
 
 
 async def leftovers(facts: Facts) -> Results:
