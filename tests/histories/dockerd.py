@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from urllib.parse import parse_qs
 
 from plait.docker.driver.protocol import GENERIC, MAC, PUBLISHED
 from plait.net.host_links import HostLinks
@@ -102,6 +103,8 @@ class Dockerd:
         self.forgotten, self.programmed = set(), set()
         """Ids of endpoints: those of rule 2, and those that the plugin was asked to publish ports at."""
         self.asked = Counter()
+        self.shown = set()
+        """The ids of the containers that were listed or inspected."""
         self.delay_s, self.is_failing = 0.01, False
         self.tasks, self.hangs, self.listeners = set(), [], []
         self.has_booted = asyncio.Event()
@@ -186,7 +189,7 @@ class Dockerd:
             self.on_running(container)
             await asyncio.sleep(0.2)
             container.state, container.started_at = "running", datetime.now(UTC).isoformat()
-            self.emit("container", "start", container.id)
+            self.emit("container", "start", container.id, name=container.name)
 
     async def stop(self, container, *, remove=False):
         async with container.lock:
@@ -318,7 +321,13 @@ class Dockerd:
         await asyncio.sleep(self.chance.uniform(0, self.delay_s))
         if self.is_failing:
             raise HttpError(500, "Docker is failing")
-        answer = json.dumps(await self._answer(path)).encode()
+        content = await self._answer(path)
+        if path == ["containers", "json"]:
+            content = _filtered(content, target)
+            self.shown.update(listed["Id"] for listed in content)
+        elif path[0] == "containers":
+            self.shown.add(path[1])
+        answer = json.dumps(content).encode()
         await asyncio.sleep(self.chance.uniform(0, self.delay_s))
         yield b""
         yield answer
@@ -380,6 +389,14 @@ class Dockerd:
             "Id": container.id,
             "NetworkSettings": {"Networks": networks, "SandboxKey": container.sandbox},
         }
+
+
+def _filtered(containers, target):
+    (encoded,) = parse_qs(target.partition("?")[2]).get("filters", ["{}"])
+    for name, values in json.loads(encoded).items():
+        field = {"id": "Id", "status": "State"}[name]
+        containers = [listed for listed in containers if listed[field] in values]
+    return containers
 
 
 def _gateway(endpoints):

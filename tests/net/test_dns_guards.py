@@ -3,6 +3,7 @@
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.support.privileges import privileged
@@ -11,11 +12,14 @@ from plait.agent.engine import Engine
 from plait.features.dns.docker_daemon import DockerDaemon
 from plait.features.dns.guards import Guards
 from plait.features.dns.interception import Interception
+from plait.features.dns.resolver.sandboxes import Origin
+from plait.features.dns.sandbox_servers import Intercepted
 from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Network, Port
 from plait.model.policy import CLOSED, Group
 from plait.model.view.records import Change
 from plait.net import host_dns, namespaces
+from plait.net.dns_redirect import GuardRules
 
 pytestmark = privileged
 GROUPS = (
@@ -71,6 +75,22 @@ async def test_a_start_waits_for_the_guard(sandbox, group, is_internal, has_gate
     engine.change([Change(Port, "p", None)])
     await guards.catch_up()
     assert not is_guarded(sandbox)
+
+
+async def test_a_guard_follows_the_names_of_its_own_networks_only(sandbox) -> None:
+    inspect(engine := host_with(sandbox, "r"), sandbox)
+    (guards := Guards(engine, DockerDaemon(), served := {}))._entries.mark_all_stale()
+    path = str(sandbox)
+    served[path] = Intercepted(Origin(path, Upstream.HOST), (5300, 5301))
+    await guards.catch_up()
+    steps = ("other-id", 0, set()), ("docker-id", 1, {b"db"}), ("other-id", 1, set())
+    for network, visits, names in steps:
+        neighbour = ContainerDns("db", "elsewhere", (JoinedNetwork(network, "net", "", ("db",)),))
+        engine.change([Change(ContainerDns, "db", neighbour)])
+        with patch.object(guards, "_reconcile", wraps=guards._reconcile) as reconcile:
+            await guards.catch_up()
+        assert reconcile.call_count == visits
+        assert guards._actual[path] == GuardRules((5300, 5301), frozenset({b"app", *names}))
 
 
 async def test_a_running_container_keeps_its_queries_until_the_resolver_has_listed_its_ports(sandbox) -> None:

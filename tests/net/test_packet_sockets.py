@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from plait.net.lent_sockets import ROOM_BYTES, SO_RCVBUFFORCE
-from plait.net.packet_sockets import tune
+from plait.net.packet_sockets import still_tuned, tune
 
 ETH_P_ALL = 3
 
@@ -73,6 +73,21 @@ def test_packet_socket_marks_sent_packets_as_outgoing(control: Path) -> None:
         assert kinds() == {socket.PACKET_OUTGOING, socket.PACKET_HOST}
         tune(control)
         assert kinds() == {socket.PACKET_HOST}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_set_again"),
+    [({}, {"lo": 3}, True), ({"lo": 3}, {}, True), ({"lo": 3}, {"lo": 3, "other": 3}, False)],
+)
+def test_a_socket_is_set_again_only_if_its_own_filter_changes(control, before, after, is_set_again) -> None:
+    with packet_socket() as of_device:
+        of_device.bind(("lo", 0))
+        known = tune(control)
+        of_device.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+
+        tune(control, still_tuned(known, before, after))
+
+        assert (room_of(of_device) == ROOM_BYTES) == is_set_again
 
 
 def test_descriptors_are_given_back(control: Path) -> None:

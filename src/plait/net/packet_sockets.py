@@ -16,7 +16,7 @@ Source: packet(7), socket(7), unix(7).
 
 import socket
 import struct
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -28,15 +28,23 @@ _SO_GET_FILTER, _SO_DETACH_FILTER, _SO_ATTACH_BPF = 26, 27, 50
 Filters = Mapping[str, int]
 """eBPF programs (their descriptors) that choose the packets which a device's socket gets, by device."""
 _NONE: Filters = {}
+Tuned = Mapping[str, str]
+"""The devices of the sockets that are set, by the sockets' names; "" for a socket without a device."""
+_UNKNOWN: Tuned = {}
 
 
-def tune(control: Path, known: Set[str] = frozenset(), filters: Filters = _NONE) -> frozenset[str]:
+def tune(control: Path, known: Tuned = _UNKNOWN, filters: Filters = _NONE) -> Tuned:
     """Set the packet sockets of the daemon that listens at `control`; a larger buffer is kept.
 
-    Returns the names of all its sockets; those that are `known` from the last time are left alone. Raises
-    OSError.
+    Returns all its sockets; those that are `known` from the last time are left alone. Raises OSError.
     """
     return borrow(_listener(control), partial(_tune, filters), known)
+
+
+def still_tuned(known: Tuned, before: Filters, after: Filters) -> Tuned:
+    """Return the sockets that a change of filters leaves as they are. One without a device may get it yet."""
+    changed = {device for device, _ in before.items() ^ after.items()}
+    return {name: device for name, device in known.items() if device and device not in changed}
 
 
 def _listener(control: Path) -> int:
@@ -46,15 +54,18 @@ def _listener(control: Path) -> int:
     return int(pid)
 
 
-def _tune(filters: Filters, shared: socket.socket) -> None:
+def _tune(filters: Filters, shared: socket.socket) -> str:
+    """Set a socket, and return its device."""
     if shared.getsockopt(socket.SOL_SOCKET, socket.SO_DOMAIN) != socket.AF_PACKET:
-        return
+        return ""
     shared.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
     enlarge(shared)
-    if filters and (program := filters.get(shared.getsockname()[0])) is not None:
+    device: str = shared.getsockname()[0]
+    if (program := filters.get(device)) is not None:
         shared.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_BPF, program)
     elif _has_program(shared):
         shared.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+    return device
 
 
 def _has_program(shared: socket.socket) -> bool:

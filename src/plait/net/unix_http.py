@@ -38,7 +38,8 @@ async def serving(path: Path, respond: Respond) -> AsyncGenerator[None, None]:
         HttpLimits(body_bytes=MAX_BODY_BYTES, is_persistent=True),
     )
     with sole_owner(path), bound_at(path) as bound:
-        server = await asyncio.start_unix_server(http.serve, sock=bound)
+        # Docker stops all of its containers at once, and a unix socket refuses clients beyond its backlog.
+        server = await asyncio.start_unix_server(http.serve, sock=bound, backlog=socket.SOMAXCONN)
         try:
             yield
         finally:

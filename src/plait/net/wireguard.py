@@ -134,7 +134,7 @@ def enlarge_buffers(*devices: str) -> None:
 
     for device in devices:
         with suppress(OSError):  # The device is the kernel's, or works with its defaults.
-            lent_sockets.borrow(_daemon_of(device), enlarge)
+            lent_sockets.borrow(_daemon_of(device), enlarge, known={})
 
 
 def _daemon_of(device: str) -> int:

@@ -46,7 +46,7 @@ class PublishedListeners(Part):
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._started_at: dict[_Container, float] = {}
+        self._started_at: dict[Attachment, float] = {}
         self._has_listened: set[tuple[_Container, str]] = set()
         self._closed = UnansweredProbes[tuple[_Container, str]](ROUNDS)
 
@@ -59,26 +59,32 @@ class PublishedListeners(Part):
 
     async def check(self, now: float) -> None:
         """Read the listeners once. `now` is in monotonic seconds."""
+        before = self._started_at
+        self._started_at = {
+            plugged: before.get(plugged, now) for plugged in self._engine.view.all(Attachment)
+        }
         ports = dict(self._containers())
-        self._started_at = {port: self._started_at.get(port, now) for port in ports}
         published = self._publications_of(ports)
         by_container = await asyncio.to_thread(_read_listeners, published) if published else {}
         problems, has_listened = {}, set()
         for container, listeners in by_container.items():
+            started_at = self._started_at[Attachment(container.port, container.ofport)]
             for publication, is_served in _match_listeners(published[container], listeners):
                 key = container, publication.id
                 if is_served or key in self._has_listened:
                     has_listened.add(key)
-                if not is_served and (key in has_listened or now - self._started_at[container] >= START_S):
+                if not is_served and (key in has_listened or now - started_at >= START_S):
                     problems[key] = _problem(publication, ports[container], listeners)
         self._has_listened = has_listened
         self._closed.sent(problems)
         self._engine.faults.replace("published ports", (problems[key] for key in sorted(self._closed.silent)))
 
     def _containers(self) -> Iterator[tuple[_Container, Port]]:
+        """Yield the containers that have published ports."""
         view = self._engine.view
-        for port in view.all(Port):
-            if port.namespace and port.enabled and (attachment := view.get(Attachment, port.id)):
+        for id in {publication.port for publication in view.all(Publication)}:
+            port = view.get(Port, id or "")
+            if port and port.namespace and port.enabled and (attachment := view.get(Attachment, port.id)):
                 yield _Container(port.id, port.namespace, attachment.ofport), port
 
     def _publications_of(self, containers: Collection[_Container]) -> dict[_Container, list[Publication]]:

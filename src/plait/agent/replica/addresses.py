@@ -8,8 +8,9 @@ Rule 3: an address is marked on disk before it is returned, because the store's 
 Rule 4: the address of a stopped container is the last choice for another, and none during an outage.
 """
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 
 import msgspec
 
@@ -25,7 +26,7 @@ from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
+from plait.model.entities import Network, Port, ReachMode, Subnet
 from plait.store import keys
 
 MIN_SPARES = 8
@@ -35,6 +36,8 @@ _COUNTED_SIZE = 4096
 """Only subnets up to this size have their claims counted."""
 _TOGETHER = 32
 _NETWORKS, _USAGE = "network", "usage"
+_number = lru_cache(maxsize=16384)(addresses.number)
+"""Each start compares all spare addresses, and a host has about one for each of its containers."""
 
 
 class _Usage(msgspec.Struct):
@@ -59,6 +62,8 @@ class HeldAddresses:
         self._usage = self._records.notes(_USAGE, _Usage)
         self._shares: dict[str, int] = {}
         """By subnet, the most unused addresses that the host might hold when it last counted the claims."""
+        self._removed: dict[bytes, Port | None] = {}
+        """The last result of `_removed_ports`, by the stored values."""
         self.networks = self._records.notes(_NETWORKS, bool)
         """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
         self.reserved: Callable[[str], Collection[str]] = lambda subnet: ()
@@ -72,22 +77,27 @@ class HeldAddresses:
 
     def free(self, subnet: str) -> set[str]:
         """Return the addresses in a subnet (an id) that the host holds, and that none of its ports has."""
-        listed = self._records.values(keys.spare.prefix(self._host, subnet))
+        listed = self._records.folder(keys.spare.prefix(self._host, subnet))
         held = {address for address, value in listed.items() if value != spares.RECALLED}
-        held |= {fixed.address for fixed, _ in self._of_removed_ports() if fixed.subnet == subnet}
-        return {address for address in held if keys.address(subnet, address) not in self._records.items}
+        held |= {
+            fixed.address
+            for port in self._removed_ports()
+            for fixed in port.addresses
+            if fixed.subnet == subnet
+        }
+        return held.difference(self._claims(subnet))
 
     def choose(self, subnet: Subnet, preferred: Sequence[str], foreign: Collection[str] = ()) -> str | None:
         """Return the address for a new port, which is not `foreign`; None if the host holds none."""
-        pool, used = addresses.space(subnet), self._usage.get(subnet.id, _Usage()).used
-        free = {address for address in self.free(subnet.id) if addresses.number(address) in pool}
+        used = self._usage.get(subnet.id, _Usage()).used
+        free = _in_pool(subnet, self.free(subnet.id))
         free.difference_update(foreign)
         if former := [address for address in preferred if address in free]:
             return former[0]
         if not self._shares_addresses:
-            free -= {fixed.address for fixed, port in self._of_removed_ports() if port.groups}
+            free -= {address for port in self._removed_ports() if port.groups for address in port.ips}
         if unused := free - used.keys():
-            return min(unused, key=addresses.number)
+            return min(unused, key=_number)
         reserved = self.reserved(subnet.id)
         if self._replica.outage:
             free.difference_update(reserved)
@@ -105,20 +115,17 @@ class HeldAddresses:
     def mark_surplus(self) -> None:
         """Give up the addresses that were recalled, or that no container will need."""
         records, subnets = self._records, {subnet.id: subnet for subnet in self._subnets()}
-        kept: set[str] = set()
-        for id, subnet in subnets.items():
-            free, usage, pool = self.free(id), self._usage.get(id, _Usage()), addresses.space(subnet)
-            used = [address for address in sorted(usage.used, key=usage.used.__getitem__) if address in free]
-            unused = (address for address in free - usage.used.keys() if addresses.number(address) in pool)
-            count = max(MIN_SPARES, usage.peak)
-            stopped = list(filter(self.reserved(id).__contains__, used)) if len(used) > count else []
-            kept.update(f"{id}/{address}" for address in (*unused, *used[-count:], *stopped[-count:]))
-        prefix = keys.spare.prefix(self._host)
-        idle = {rest for rest in records.values(prefix) if keys.ADDRESSES + rest not in records.items}
-        records.change(dict.fromkeys(prefix + rest for rest in sorted(idle - kept)))
+        prefix, surplus = keys.spare.prefix(self._host), list[str]()
+        for folder in records.folders(prefix):
+            id = folder.removeprefix(prefix).removesuffix("/")
+            idle = set(records.folder(folder)).difference(self._claims(id))
+            if id in subnets:
+                idle -= self._worth_keeping(subnets[id])
+            surplus += (folder + address for address in idle)
+        records.change(dict.fromkeys(sorted(surplus)))
         for id, usage in list(self._usage.items()):
-            present = self.free(id) | records.values(keys.address.prefix(id)).keys()
-            usage.used = {address: is_asked for address, is_asked in usage.used.items() if address in present}
+            for address in usage.used.keys() - self._claims(id).keys() - self.free(id):
+                del usage.used[address]
             if id not in subnets:
                 del self._usage[id]
                 self._shares.pop(id, None)
@@ -128,6 +135,14 @@ class HeldAddresses:
                 del self.networks[id]
                 records.note(_NETWORKS, id, None)
                 self._replica.keep(id, ())
+
+    def _worth_keeping(self, subnet: Subnet) -> set[str]:
+        """Return the free addresses that the host keeps: the unused ones, and used ones by rules 2 and 4."""
+        free, usage = self.free(subnet.id), self._usage.get(subnet.id, _Usage())
+        used = sorted(filter(free.__contains__, usage.used), key=usage.used.__getitem__)
+        count = max(MIN_SPARES, usage.peak)
+        stopped = list(filter(self.reserved(subnet.id).__contains__, used)) if len(used) > count else []
+        return _in_pool(subnet, free.difference(usage.used)).union(used[-count:], stopped[-count:])
 
     async def refill(self) -> None:
         """Claim addresses in the subnets where half of the unused ones are gone. Raises StoreError."""
@@ -146,7 +161,7 @@ class HeldAddresses:
         unused = self._unused_in(subnet)
         if pool.size <= _COUNTED_SIZE:
             claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
-            claimed = sum(addresses.number(key.rpartition("/")[2]) in pool for key in claims)
+            claimed = sum(_number(key.rpartition("/")[2]) in pool for key in claims)
             self._shares[subnet.id] = (pool.size - claimed + unused) // _SHARE_OF_FREE
             wanted = min(wanted, self._shares[subnet.id])
         if wanted > unused:
@@ -183,15 +198,33 @@ class HeldAddresses:
                 if is_plain and (id in self.networks or subnet.id in pooled):
                     yield subnet
 
-    def _ports_in(self, subnet: str) -> int:
-        owners = self._records.values(keys.address.prefix(subnet)).values()
-        return sum(keys.bound(self._host, owner.decode()) in self._records.items for owner in owners)
+    def _claims(self, subnet: str) -> Mapping[str, bytes]:
+        """Return the ids of the owners of a subnet's addresses that are in use, by address."""
+        return self._records.folder(keys.address.prefix(subnet))
 
-    def _of_removed_ports(self) -> Iterator[tuple[FixedAddress, Port]]:
-        """Yield the addresses of removed ports that the store still has."""
+    def _ports_in(self, subnet: str) -> int:
+        ports = self._records.folder(keys.bound.prefix(self._host))
+        owners = map(bytes.decode, self._claims(subnet).values())
+        return sum(map(ports.__contains__, owners))
+
+    def _removed_ports(self) -> list[Port]:
+        """Return the removed ports that the store still has. After a boot, these are all former ones."""
+        stored = self._records.stored.get(keys.bound.prefix(self._host), {})
+        decoded, self._removed = self._removed, {}
         for key, pending in self._records.pending.items():
-            is_removed = pending.value is None and key.startswith(keys.BOUND)
-            if is_removed and (stored := self._records.stored_value(key)) is not None:
-                with suppress(Invalid):
-                    port = decode(Port, stored)
-                    yield from ((fixed, port) for fixed in port.addresses)
+            if pending.value is None and key in stored:
+                value = stored[key]
+                self._removed[value] = decoded[value] if value in decoded else _readable_port(value)
+        return list(filter(None, self._removed.values()))
+
+
+def _readable_port(value: bytes) -> Port | None:
+    with suppress(Invalid):
+        return decode(Port, value)
+    return None
+
+
+def _in_pool(subnet: Subnet, held: Iterable[str]) -> set[str]:
+    """Return those of these addresses that a subnet assigns. Its pool may have changed since their claim."""
+    pool = addresses.space(subnet)
+    return {address for address in held if _number(address) in pool}

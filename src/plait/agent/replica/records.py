@@ -42,6 +42,8 @@ _DERIVED = (
     *(keys.NAMES, keys.TITLED, keys.ALLOCATIONS, keys.USED, keys.PORTS, keys.PAIRS, keys.PUBLICATIONS),
     *(keys.DOCKED, keys.called.prefix(), keys.member.prefix(), keys.containers.prefix()),
 )
+_LISTED = (keys.BOUND, keys.ADDRESSES, keys.SPARES)
+"""The folders below these prefixes grow with the host's containers, and each start reads them."""
 
 
 class NeedsStore(StoreUnavailable):
@@ -63,7 +65,9 @@ class ReplicaRecords(MemoryStore):
         self.watchers: list[Callable[[Collection[str]], None]] = []
         self.on_failure: OnFailure = raise_again
         self._disk = disk
-        self._notes: Records = {}
+        self._notes: defaultdict[str, Records] = defaultdict(dict)
+        """By topic and name."""
+        self._folders: dict[str, Records] = {}
         self._announced: defaultdict[str, dict[str, Records]] = defaultdict(dict)
         """Other hosts' records by the folder of their service, and by their port."""
         self._announced_in: dict[str, set[str]] = {}
@@ -90,6 +94,15 @@ class ReplicaRecords(MemoryStore):
         """Return the values below a prefix, by the rest of their keys."""
         items = self._contents.snapshot(prefix).items
         return {key.removeprefix(prefix): item.value for key, item in items.items()}
+
+    def folder(self, prefix: str) -> Mapping[str, bytes]:
+        """As `values`, unsorted and without a copy, for the host's ports or one subnet's claims or spares."""
+        assert prefix.startswith(_LISTED)
+        return self._folders.get(prefix, {})
+
+    def folders(self, prefix: str) -> list[str]:
+        """Return the prefixes below this one for which `folder` has values."""
+        return [folder for folder in self._folders if folder.startswith(prefix)]
 
     def port(self, id: str) -> Port | None:
         return self.find(Port, keys.bound(self.host, id))
@@ -218,18 +231,17 @@ class ReplicaRecords(MemoryStore):
     def notes(self, topic: str, kind: type[T]) -> dict[str, T]:
         """Return the notes of a topic by their names. They are on disk, and never reach the store."""
         matching = {}
-        for key, value in self._notes.items():
-            if key.startswith(f"{topic}/"):
-                with suppress(msgspec.DecodeError):
-                    matching[key.removeprefix(f"{topic}/")] = formats.decode(kind, value, "a note")
+        for name, value in self._notes[topic].items():
+            with suppress(msgspec.DecodeError):
+                matching[name] = formats.decode(kind, value, "a note")
         return matching
 
     def note(self, topic: str, name: str, value: object) -> None:
         """Save a note; None removes it."""
-        key, encoded = f"{topic}/{name}", None if value is None else msgspec.json.encode(value)
-        if self._notes.get(key) != encoded:
-            _set_or_remove(self._notes, key, encoded)
-            self._update((), [(_NOTE + key, encoded)])
+        encoded = None if value is None else msgspec.json.encode(value)
+        if self._notes[topic].get(name) != encoded:
+            _set_or_remove(self._notes[topic], name, encoded)
+            self._update((), [(f"{_NOTE}{topic}/{name}", encoded)])
 
     # -- the local store
 
@@ -240,7 +252,10 @@ class ReplicaRecords(MemoryStore):
         def section(kind: str) -> Records:
             return {key.removeprefix(kind): value for key, value in entries.items() if key.startswith(kind)}
 
-        self.stored, self._notes = {prefix: {} for prefix in section(_PREFIX)}, section(_NOTE)
+        self.stored = {prefix: {} for prefix in section(_PREFIX)}
+        for key, value in section(_NOTE).items():
+            topic, _, name = key.partition("/")
+            self._notes[topic][name] = value
         for key, value in section(_STORED).items():
             self.stored[self.prefix_of(key)][key] = value
         self.pending = {
@@ -301,7 +316,16 @@ class ReplicaRecords(MemoryStore):
                 writes.append(Delete(key))
             elif key not in self.items or self.items[key].value != value:
                 writes.append(Put(key, value))
+            if key.startswith(_LISTED):
+                self._list_in_folder(key, value)
         self._contents.apply(writes)
+
+    def _list_in_folder(self, key: str, value: bytes | None) -> None:
+        parent, _, name = key.rpartition("/")
+        folder = self._folders.setdefault(f"{parent}/", {})
+        _set_or_remove(folder, name, value)
+        if not folder:
+            del self._folders[f"{parent}/"]
 
     def _with_claims(self, records: Records) -> Iterator[tuple[str, bytes]]:
         for key, value in records.items():

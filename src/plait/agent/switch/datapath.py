@@ -18,7 +18,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.model.messages import Message
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import takes_missed_packets
-from plait.net.packet_sockets import Filters, tune
+from plait.net.packet_sockets import Filters, Tuned, still_tuned, tune
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import Underlay
 from plait.retry import Reconnect
@@ -141,7 +141,7 @@ class SwitchSockets(UnderlayPart):
 
     async def run(self) -> None:
         """Run for ever."""
-        known: frozenset[str] = frozenset()
+        known: Tuned = {}
         filters: Filters = {}
         while True:
             await self._wake.wait()
@@ -149,7 +149,7 @@ class SwitchSockets(UnderlayPart):
             self._wake.clear()
             wanted = {device: program for source in self.filters for device, program in source().items()}
             if wanted != filters:
-                known, filters = frozenset(), wanted
+                known, filters = still_tuned(known, filters, wanted), wanted
             try:
                 known = await asyncio.to_thread(tune, control_socket(self._rundir), known, filters)
                 problem = ""

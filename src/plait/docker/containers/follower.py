@@ -8,6 +8,8 @@ Rule 1: an event only names the container to inspect. A failed inspection is rep
 host until it succeeds.
 Rule 2: Docker does not answer the inspection of a container that hangs, for example on a dead NFS server. The
 request stays open, because another one would hang, too.
+Rule 3: a dockerd that shuts down takes no connection, but sends events about all containers. One request is
+repeated for all of their inspections, so that the agent has time for the removal of their endpoints.
 """
 
 import asyncio
@@ -117,6 +119,8 @@ class ContainerFollower:
         """The names of containers, for those that Docker does not let the agent inspect."""
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
+        self._postponed: set[str] = set()
+        """The containers whose inspection waits until Docker takes connections again."""
         self._guests = {
             member.id: _Guest(id, member)
             for id, record in self._reconciler.containers.items()
@@ -124,6 +128,7 @@ class ContainerFollower:
         }
         """They begin as recorded, or an owner that is inspected first would lose their labels."""
         swarm.catalogs.watchers.append(self._inspect_tasks)
+        starting.running = lambda: set(map(self._titles.get, self._started))
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
         site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -219,13 +224,13 @@ class ContainerFollower:
     def _view_changed(self, dirty: set[Key]) -> None:
         """Inspect the containers that have lost a port, or for which a changed router may be a problem."""
         gone = {key.id for key in dirty if key.kind == "port" and not self._site.own.records.port(key.id)}
-        has_new_routes = any(key.kind == "router" for key in dirty)
-        for id, record in self._reconciler.containers.items() if gone or has_new_routes else ():
-            has_lost_port = any(endpoint.port in gone for endpoint in record.endpoints)
-            if id in self._running and (
-                has_lost_port or (has_new_routes and lacks_default_route(self._running[id]))
-            ):
-                self._inspect_later(id)
+        for record in self._reconciler.at_ports(gone):
+            if record.id in self._running:
+                self._inspect_later(record.id)
+        if any(key.kind == "router" for key in dirty):
+            for id, container in self._running.items():
+                if self._reconciler.record(id) and lacks_default_route(container):
+                    self._inspect_later(id)
 
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when a manager of an earlier version has written labels."""
@@ -275,9 +280,20 @@ class ContainerFollower:
 
     async def _inspect_stopped(self, _: str) -> bool:
         """Find the containers of refusals. This needs neither the store nor a replica."""
-        for container in await self._engine.containers():
-            if container.state != "running":
-                self._inspect_later(container.id)
+        for container in await self._engine.stopped_containers():
+            self._inspect_later(container.id)
+        return True
+
+    async def _await_listener(self, _: str) -> bool:
+        """Repeat the postponed inspections when Docker answers. If it ends, `_inspect_all` will do that."""
+        if self._starting.has_started:
+            await self._engine.networks()
+        postponed, self._postponed = self._postponed, set()
+        for id in postponed:
+            if self._starting.has_started:
+                self._inspect_later(id)
+            else:
+                self._queue.report(id, self._inspect, ())
         return True
 
     async def _keep_in(self, _: str) -> bool:
@@ -300,10 +316,15 @@ class ContainerFollower:
 
     async def _inspect(self, id: str) -> bool:
         """Inspect a container, apply what has changed, and report what it asks for and does not have."""
+        if self._postponed:
+            self._postponed.add(id)
+            return True
         search, began_at = self._leftovers.search, asyncio.get_running_loop().time()
+        has_answered = False
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 container = await self._engine.container(id)
+            has_answered = True
             self._health.note(id, container)
             self._networks.inspections.put(id, container)
             await self._leftovers.note(id, container, search)
@@ -316,7 +337,11 @@ class ContainerFollower:
         except TROUBLE as error:
             if self._starting.has_started:
                 self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])
-                raise
+                if has_answered or not isinstance(error, FileNotFoundError | ConnectionRefusedError):
+                    raise
+                self._postponed.add(id)
+                self._queue.add("", self._await_listener)
+                return True
             # `_read_events` reports that Docker has ended, and inspects all containers when it is back.
             container, problems = None, []
         self._queue.report(id, self._inspect, problems)

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -117,42 +118,58 @@ class ApplicationHealth:
 
     def __init__(self, records: ReplicaRecords, faults: Faults) -> None:
         self._records, self._faults = records, faults
-        self._seen: dict[str, Observed] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._projects: dict[str, str] = {}
+        """The Compose project of each container."""
+        self._seen: dict[str, dict[str, Observed]] = {}
+        """By project and id. A container's change has only its own project judged again."""
+        self._deploying: dict[str, list[str]] = {}
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._applications = records.find_all(Application, keys.placement.prefix())
         records.watchers.append(self._records_changed)
 
     @property
     def ids(self) -> Collection[str]:
         """The containers that it knows. They may have been removed while events were missed."""
-        return self._seen.keys()
+        return self._projects.keys()
 
     def note(self, id: str, container: Container | None) -> None:
         """Take an inspection; None: the container is gone."""
         if container is not None and container.origin.project:
-            self._seen[id] = observed(self._seen.get(id), container)
-            self._report()
-        elif self._seen.pop(id, None) is not None:
-            self._report()
+            project = self._projects[id] = container.origin.project
+            seen = self._seen.setdefault(project, {})
+            seen[id] = observed(seen.get(id), container)
+            self._report(project)
+        elif project := self._projects.pop(id, ""):
+            del self._seen[project][id]
+            self._report(project)
 
     def note_exit(self, id: str, *, has_succeeded: bool) -> None:
         """Take the event of a container's end. After its restart, an inspection always has exit code 0."""
-        if id in self._seen:
-            self._seen[id] = self._seen[id]._replace(has_succeeded=has_succeeded)
+        if id in self._projects:
+            seen = self._seen[self._projects[id]]
+            seen[id] = seen[id]._replace(has_succeeded=has_succeeded)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         if any(key.startswith(keys.placement.prefix()) for key in changed):
-            self._report()
+            self._applications = self._records.find_all(Application, keys.placement.prefix())
+            for project in self._seen:
+                self._report(project)
 
-    def _report(self) -> None:
-        now, seen = time.time(), self._seen.values()
+    def _report(self, project: str) -> None:
+        now, seen = time.time(), self._seen[project].values()
         problems: list[Problem] = []
-        for application in self._records.find_all(Application, keys.placement.prefix()):
-            problems += problems_of(application, self._records.host, seen, now)
-        self._faults.replace("applications", problems)
+        for application in self._applications:
+            if application.name == project:
+                problems += problems_of(application, self._records.host, seen, now)
+        self._faults.replace(f"application {project}", problems)
         origins = [one.container.origin for one in seen if now < one.start_due_at]
-        self._faults.set_deploying(tuple(sorted(f"{new.project}/{new.service}" for new in origins)))
+        self._deploying[project] = [f"{project}/{new.service}" for new in origins]
+        self._faults.set_deploying(tuple(sorted(chain.from_iterable(self._deploying.values()))))
         deadlines = [one.stable_at if one.is_looping(now) else one.start_due_at for one in seen]
-        if self._timer is not None:
-            self._timer.cancel()
+        if project in self._timers:
+            self._timers.pop(project).cancel()
         if ends := [deadline for deadline in deadlines if deadline > now]:
-            self._timer = asyncio.get_running_loop().call_later(min(ends) - now, self._report)
+            loop = asyncio.get_running_loop()
+            self._timers[project] = loop.call_later(min(ends) - now, self._report, project)
+        if not seen:
+            del self._seen[project], self._deploying[project]

@@ -140,9 +140,8 @@ class PlacementGuard:
             async with asyncio.timeout(_ANSWERS_WITHIN_S):
                 refused = {
                     listed.name: listed
-                    for listed in await self._engine.containers()
-                    if listed.state not in ("running", "paused")
-                    and self._refusal(ComposeOrigin.of(listed.labels), [docker.project])
+                    for listed in await self._engine.stopped_containers()
+                    if self._refusal(ComposeOrigin.of(listed.labels), [docker.project])
                 }
                 if refused:
                     return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))

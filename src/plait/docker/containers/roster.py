@@ -7,7 +7,6 @@ it. A host retires it when its own last container is removed, and a host that ha
 Rule 4: while dockerd starts, it names no container. So those that return share their former addresses.
 """
 
-import os
 import re
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
@@ -29,6 +28,7 @@ from plait.store import keys
 
 _CONTAINERS, _SERVICES, _ENGINE = "roster", "service to retire", "Docker"
 """Topics of notes."""
+_SANDBOX = re.compile(rb'\{"ID":"[0-9a-f]{64}","Cid":"([0-9a-f]{64})"')
 _READS = 3
 """Docker may move a record to an earlier page of its file during a read."""
 
@@ -53,6 +53,7 @@ class Roster:
         self._site = site
         self._records = site.own.records
         self._queue = queue
+        self._daemon = dockerd.ABSENT
         self.entries = self._records.notes(_CONTAINERS, RosterEntry)
         self._records.watchers.append(self._records_changed)
         self._records_changed(list(self._records.items))
@@ -77,13 +78,19 @@ class Roster:
 
     def in_sandbox(self, namespace: str) -> RosterEntry | None:
         """Return the container that Docker is giving a network namespace; None if that is not certain."""
+        return self.entries.get(self.owner_of(namespace))
+
+    def owner_of(self, namespace: str) -> str:
+        """Return the id of the container that has a network namespace; "" if it is not found."""
         for root in self._records.notes(_ENGINE, str).values():
             with suppress(OSError):
-                # The agent's unit hides /home, where Docker may have its data.
-                daemon = None if os.path.exists(root) else dockerd.of_host()
-                folder = Path(root) if daemon is None else daemon.path_of(root)
-                return self.entries.get(sandbox_owner(folder, namespace))
-        return None
+                return sandbox_owner(Path(root), namespace)
+            # The agent's unit hides /home, where Docker may have its data.
+            with suppress(OSError):
+                if not self._daemon.is_alive:
+                    self._daemon = dockerd.of_host() or dockerd.ABSENT
+                return sandbox_owner(self._daemon.path_of(root), namespace)
+        return ""
 
     # -- rule 2
 
@@ -168,8 +175,11 @@ def sandbox_owner(root: Path, namespace: str) -> str:
     """
     if not re.fullmatch("[0-9a-f]{12}", sandbox := Path(namespace).name):
         return ""
-    record = re.compile(rb'\{"ID":"%b[0-9a-f]{52}","Cid":"([0-9a-f]{64})"' % sandbox.encode())
+    beginning = b'{"ID":"' + sandbox.encode()
     for _ in range(_READS):
-        if found := record.search((root / "network/files/local-kv.db").read_bytes()):
-            return found[1].decode()
+        database = (root / "network/files/local-kv.db").read_bytes()
+        at = -1
+        while (at := database.find(beginning, at + 1)) >= 0:
+            if found := _SANDBOX.match(database, at):
+                return found[1].decode()
     return ""

@@ -422,8 +422,9 @@ class DockerEndpoints:
         id = _short_id(endpoint)
         if id not in self._by_id:
             # Earlier versions kept the id as the port's host name.
+            hostname = _NAMED + id
             for port in self._site.engine.view.all(Port):
-                if port.hostname == _NAMED + id:
+                if port.hostname == hostname:
                     key = key_of(port.network, port.mac)
                     self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
         return self._by_id[id].key if id in self._by_id else None

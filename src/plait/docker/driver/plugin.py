@@ -105,10 +105,10 @@ class DockerPlugin(Part):
     def __init__(self, site: Site, attachments: Attachments, bridge: GatewayBridge | None = None) -> None:
         self._site = site
         self._engine = site.docker_engine()
-        self._starting = StartingContainers(self._engine)
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
         self._roster = Roster(site, self._reconciler.queue)
+        self._starting = StartingContainers(self._engine, self._roster.owner_of)
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
         self._gateway: HostGateway | None = None
         if bridge is not None:
@@ -321,6 +321,7 @@ class DockerPlugin(Part):
             request.endpoint_id,
             self.networks.names,
             facts,
+            sandbox=request.sandbox_key,
             by_networks=is_gateway is None or docker.has_docker_gateway or docker.allows_host_gateway,
         )
         if (groups := await self._first_groups(docker, starting, request.sandbox_key)) is None:

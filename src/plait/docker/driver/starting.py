@@ -6,13 +6,17 @@ At `Join`, the network's inspection names the one that has the endpoint.
 An address is requested before there is an endpoint. But Docker holds the container's lock until the plugin
 answers, so a candidate whose inspection returns is another one. That is enough to prefer an address.
 
+Rule 1: the list costs both daemons time for each container. So on a crowded host the plugin asks for a part
+of it where that is sure to have the container, and does not inspect the crowd.
+
 Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go;
 network.go (`buildContainerAttachments`).
 """
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 
 from plait.docker.swarm.catalog import SERVICE_ID
 from plait.frontends.engines import labels
@@ -28,22 +32,38 @@ _BUSY_LISTS_WITHIN_S = 10.0
 _INSPECTS_WITHIN_S = 0.25
 """If no inspection returns for so long, Docker works on all remaining candidates."""
 _AT_ONCE = 16
+CROWD = 32
+"""With more running containers, a host is crowded. With fewer, one list for several starts is cheaper."""
 
 
 class StartingContainers:
-    """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events."""
+    """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
 
-    def __init__(self, engine: DockerEngine) -> None:
+    `owner_of` returns the id of the container that has a sandbox, or "". `running` returns the names of the
+    containers that run, as the events say.
+    """
+
+    def __init__(self, engine: DockerEngine, owner_of: Callable[[str], str] = lambda sandbox: "") -> None:
         self.has_started = False
+        self.running: Callable[[], Collection[str | None]] = set
+        self._owner_of = owner_of
         self._engine = engine
-        self._listing = SharedWork(self._list)
+        self._listing = SharedWork(partial(self._list, only_stopped=False))
+        self._listing_of_stopped = SharedWork(partial(self._list, only_stopped=True))
         self._inspections: dict[str, asyncio.Task[None]] = {}
         """They end when Docker answers. Cancelling them would leave requests open at a relay."""
         self._overdue: set[str] = set()
         """The containers whose open inspection has outlasted a wait."""
 
     async def candidates(
-        self, network: str, endpoint: str, names: Mapping[str, str], facts: NetworkFacts, *, by_networks: bool
+        self,
+        network: str,
+        endpoint: str,
+        names: Mapping[str, str],
+        facts: NetworkFacts,
+        *,
+        sandbox: str,
+        by_networks: bool,
     ) -> list[ListedContainer] | None:
         """Return the containers one of which has a joining endpoint; None if Docker does not answer.
 
@@ -53,6 +73,8 @@ class StartingContainers:
         found = None
         with suppress(*TROUBLE):
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+                if owner := await self._owner_in_crowd(sandbox):
+                    return owner
                 found = [
                     listed for listed in await self._listing.after_now() if listed.may_join(network, names)
                 ]
@@ -61,11 +83,21 @@ class StartingContainers:
                     return [container for container in found if container.name == title] or found
         return found
 
+    async def _owner_in_crowd(self, sandbox: str) -> list[ListedContainer]:
+        """Return the container of a sandbox, if the host is crowded and that container is known."""
+        if self.has_started and len(self.running()) > CROWD and (id := self._owner_of(sandbox)):
+            return await self._engine.containers_with_id(id)
+        return []
+
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
+        running = self.running()
+        is_crowded = len(running) > CROWD
+        are_stopped = set(titles).isdisjoint(running)
+        listing = self._listing_of_stopped if is_crowded and are_stopped else self._listing
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
-                listed = await self._listing.after_now()
+                listed = await listing.after_now()
         except TROUBLE:
             return None
         remaining = {
@@ -73,10 +105,13 @@ class StartingContainers:
             for container in listed
             if container.may_join(network, names)
         }
+        if is_crowded:
+            remaining = {id: title for id, title in remaining.items() if title}
         # Docker asks for a network's addresses in turn, so a wait for each would add up.
         if overdue := {remaining[id] for id in self._overdue & remaining.keys()} - {""}:
             return overdue
-        while len(set(remaining.values())) > 1:
+        # In a crowd the last candidate needs its inspection, too, because the others were not ruled out.
+        while len(set(remaining.values())) > (0 if is_crowded else 1):
             # Those with a title come first: if all of these return, the others need no inspection.
             ids = sorted(remaining, key=lambda id: not remaining[id])[:_AT_ONCE]
             for id in (id for id in ids if id not in self._inspections):
@@ -90,10 +125,10 @@ class StartingContainers:
                 del remaining[id]
         return set(remaining.values()) - {""}
 
-    async def _list(self) -> list[ListedContainer]:
+    async def _list(self, *, only_stopped: bool) -> list[ListedContainer]:
         """Docker may never answer, and later callers wait for this request."""
         async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
-            return await self._engine.containers()
+            return await (self._engine.stopped_containers() if only_stopped else self._engine.containers())
 
     async def _inspect(self, id: str) -> None:
         try:

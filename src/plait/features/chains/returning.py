@@ -4,7 +4,7 @@ The store is read once for each start of a container with several networks. No o
 """
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 import structlog
 
@@ -74,7 +74,11 @@ class ReturningMembers(Part):
     def _containers(self) -> Containers:
         view = self._engine.view
         found: Containers = defaultdict(dict)
-        for port in view.all(Port):
+        ports = list(view.all(Port))
+        stacks = Counter([port.namespace for port in ports])
+        for port in ports:
+            if port.namespace and stacks[port.namespace] == 1:
+                continue
             if (name := port.container_name) and (network := view.get(Network, port.network)):
                 found[port.project, name][network.name] = port.id
         return {key: ports for key, ports in found.items() if len(ports) > 1}

@@ -4,6 +4,7 @@ Rule 1: a guard needs no resolver, and a container's start waits for it if Docke
 Rule 2: its owner lasts as long as the resolver or the agent, which both have it.
 Rule 3: the guards of containers that an earlier agent has started stay as they are until the resolver has
 listed its ports, because a guard without these ports would drop all queries.
+Rule 4: a guard lists the names in its container's networks, so only a change there makes it due again.
 """
 
 import asyncio
@@ -64,6 +65,12 @@ class Guards(CachePart):
         self._actual: dict[str, GuardRules | None] = {}
         """The guard that each sandbox is known to have."""
         self._failures: dict[str, OSError] = {}
+        self._due: set[str] = set()
+        """The sandboxes that may need another guard."""
+        self._unfinished: set[str] = set()
+        """The sandboxes whose last change has failed, or is under way."""
+        self._networks: dict[str, set[str]] = {}
+        """The ids of Docker's networks by the ids of their containers."""
         self._changing = asyncio.Lock()
 
     async def run(self) -> None:
@@ -77,8 +84,9 @@ class Guards(CachePart):
 
     async def catch_up(self) -> None:
         self._derive()
-        ended = {*self._actual, *self._owners, *self._starts, *self._failures} - self._sandboxes.keys()
-        for path in (*self._sandboxes, *ended):
+        # Without a redirect, a guard depends on dockerd's settings, whose change causes no event.
+        unserved = self._starts.keys() - self._served.keys()
+        for path in self._due | self._unfinished | unserved:
             await self._reconcile(path)
         faults = *not_redirected(self._engine.view, self._failures), *self._weaknesses()
         self._engine.faults.set("DNS guards", *dict.fromkeys(faults))
@@ -88,6 +96,7 @@ class Guards(CachePart):
         self._daemon.find()
         has_gateway |= path in self._starts and self._starts[path].has_gateway
         self._starts[path] = _Start(has_gateway, not namespaces.exists(self._daemon.path_of(path)))
+        self._due.add(path)
         self._is_due.set()
 
     async def secure(self, path: str) -> None:
@@ -101,6 +110,7 @@ class Guards(CachePart):
         self._resolver = resolver
         if resolver is not None:
             self._actual = dict.fromkeys(self._actual, _ANY_GUARD)
+            self._due.update(self._actual, self._sandboxes)
             self._is_due.set()
 
     def admit(self, served: Intercepted) -> None:
@@ -108,6 +118,7 @@ class Guards(CachePart):
         self._derive()
         path = served.origin.path
         if self._is_known(path) and (rules := self._rules(path, served)) is not None:
+            self._due.add(path)
             with suppress(OSError):  # `run` repeats and reports it.
                 self._owners[path] = self._owners.get(path) or Guard()
                 self._owners[path].set(rules)
@@ -115,11 +126,28 @@ class Guards(CachePart):
     def redirect_changed(self, path: str) -> None:
         """Note that a sandbox was added to `served`, or removed from it."""
         self._actual[path] = _ANY_GUARD
+        self._due.add(path)
         self._is_due.set()
 
     def _derive(self) -> None:
+        """Take in the changes of the view, and note the sandboxes that they concern."""
+        networks: set[str] = set()
         while self._entries.is_stale:
-            self._entries.changes()
+            for change in self._entries.changes():
+                if change.kind == SANDBOX:
+                    self._due.add(change.id)
+                    continue
+                networks.update(self._networks.pop(change.id, ()))
+                if isinstance(change.entry, ContainerDns):
+                    self._networks[change.id] = {joined.id for joined in change.entry.networks}
+                    networks |= self._networks[change.id]
+        if not networks:
+            return
+        for path in self._owners.keys() & self._sandboxes.keys():
+            # Until its inspection, a container may be in any network.
+            own = {joined.id for joined in self._sandboxes[path].joined}
+            if not own or own & networks:
+                self._due.add(path)
 
     def _is_known(self, path: str) -> bool:
         """Until its inspection, a container in an internal network may have other networks, too."""
@@ -136,11 +164,14 @@ class Guards(CachePart):
 
     async def _reconcile(self, path: str) -> None:
         async with self._changing:
+            self._due.discard(path)
+            self._unfinished.discard(path)
             self._failures.pop(path, None)
             is_ours = path in self._served or path in self._starts
             if path in self._sandboxes and not (is_ours and self._is_known(path)):
                 return
             if self._actual.get(path, ()) != (rules := self._rules(path, self._served.get(path))):
+                self._unfinished.add(path)
                 try:
                     await self._set(path, rules)
                 except namespaces.NoSuchNamespace:
@@ -148,6 +179,7 @@ class Guards(CachePart):
                 except OSError as error:
                     self._failures[path] = error
                     return
+                self._unfinished.remove(path)
                 self._actual[path] = rules
             if path not in self._sandboxes:
                 self._actual.pop(path, None)

@@ -20,7 +20,6 @@ import msgspec
 from plait.agent.engine import Engine
 from plait.agent.part import ContainerPart
 from plait.features.dns.docker_daemon import DockerDaemon
-from plait.features.dns.feed import sandboxes_in
 from plait.features.dns.guards import RETRY_S, Guards, not_redirected
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Intercepted
@@ -81,14 +80,16 @@ class Interception(ContainerPart):
     async def _keep_redirects(self, resolver: socket.socket) -> None:
         while True:
             self._is_due.clear()
-            wanted, failures = sandboxes_in(self._engine.view), {}
-            for path in self._served.keys() - wanted:
+            named, failures = set(self._engine.view.sets("ports of namespace")), {}
+            ended = self._served.keys() - named
+            missing = set(filter(is_sandbox, named.difference(self._served)))
+            for path in ended:
                 with suppress(BlockingIOError):
                     resolver.send(msgspec.msgpack.encode(self._served[path]))
                     del self._served[path]
                     self._guards.redirect_changed(path)
             with ExitStack() as stack:
-                if missing := wanted - self._served.keys():
+                if missing:
                     with suppress(OSError):  # dockerd has just ended.
                         stack.enter_context(self._daemon.mounts_watched(self._is_due.set))
                 for path in missing:
@@ -100,7 +101,8 @@ class Interception(ContainerPart):
                         failures[path] = error
                     await asyncio.sleep(0)
                 self._engine.faults.set("DNS redirects", *not_redirected(self._engine.view, failures))
-                await wait_at_most(self._is_due, None if wanted == self._served.keys() else RETRY_S)
+                is_done = missing <= self._served.keys() <= named
+                await wait_at_most(self._is_due, None if is_done else RETRY_S)
 
     def _redirect(self, path: str, resolver: socket.socket) -> None:
         """This blocks for a millisecond. Beside a busy agent, a thread would take too long for rule 3."""

@@ -9,7 +9,7 @@ its cause may end without any event. A problem of the plan changes only with the
 """
 
 import os
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -76,6 +76,10 @@ class ContainerReconciler(Part):
         self._tracked = {
             id: _Tracked(container) for id, container in self._records.notes(_NOTES, Container).items()
         }
+        self._at_port = {
+            endpoint.port: id for id, container in self.containers.items() for endpoint in container.endpoints
+        }
+        """The ids of the containers by those of their ports."""
         self._records.watchers.append(self._records_changed)
 
     @property
@@ -84,6 +88,11 @@ class ContainerReconciler(Part):
 
     def record(self, id: str) -> Container | None:
         return self._tracked[id].container if id in self._tracked else None
+
+    def at_ports(self, ports: Iterable[str]) -> list[Container]:
+        """Return the containers that have any of these ports (ids)."""
+        ids = {self._at_port[port] for port in ports if port in self._at_port}
+        return [self._tracked[id].container for id in sorted(ids)]
 
     def facts(self, project: str, network: str) -> NetworkFacts:
         """Return what the replica knows of a network (an id)."""
@@ -127,6 +136,7 @@ class ContainerReconciler(Part):
 
     def forget(self, id: str) -> None:
         """Drop a container that has ended."""
+        self._release_ports(id)
         self._tracked.pop(id, None)
         self._records.note(_NOTES, id, None)
         self.queue.report(id, self._apply, ())
@@ -136,14 +146,23 @@ class ContainerReconciler(Part):
 
     def forget_port(self, port: str) -> None:
         """Drop an endpoint that its engine has removed."""
-        for container in self.containers.values():
+        for container in self.at_ports([port]):
             others = tuple(endpoint for endpoint in container.endpoints if endpoint.port != port)
-            if others != container.endpoints and others:
+            if others:
                 self._track(replace(container, endpoints=others))
-            elif others != container.endpoints:
+            else:
                 self.forget(container.id)
 
+    def _release_ports(self, id: str) -> None:
+        if (container := self.record(id)) is None:
+            return
+        for endpoint in container.endpoints:
+            if self._at_port.get(endpoint.port) == id:
+                del self._at_port[endpoint.port]
+
     def _track(self, container: Container) -> None:
+        self._release_ports(container.id)
+        self._at_port.update((endpoint.port, container.id) for endpoint in container.endpoints)
         self._tracked.setdefault(container.id, _Tracked(container)).container = container
         self._records.note(_NOTES, container.id, container)
 
@@ -350,11 +369,10 @@ class ContainerReconciler(Part):
                 case ["group", id, "info"] if (group := records.find(Group, key)) is not None:
                     named = (t for t in self._tracked.values() if t.container.workload in group.containers)
                     ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
-        for id, container in self.containers.items() if ports or mixed else ():
-            if any(endpoint.port in mixed for endpoint in container.endpoints):
-                self._warn_if_partly_filtered(container)
-            if any(endpoint.port in ports for endpoint in container.endpoints):
-                self.queue.add(id, self._apply)
+        for container in self.at_ports(mixed):
+            self._warn_if_partly_filtered(container)
+        for container in self.at_ports(ports):
+            self.queue.add(container.id, self._apply)
 
     def _task_ports(self, service: Service | None) -> Iterator[str]:
         """Yield the ports of the tasks behind a swarm's service, which may have started before it."""

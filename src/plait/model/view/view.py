@@ -326,7 +326,7 @@ class View:
 
     def all(self, record: type[R]) -> Iterator[R]:
         """Return every record of a type, in the order of arrival."""
-        return (value for value in self._records[record].values() if isinstance(value, record))
+        return iter(self._records[record].values())  # type: ignore[arg-type]  # As in `get`.
 
     def ids(self, record: type[ViewRecord]) -> Collection[str]:
         """Return the ids of the records of a type."""

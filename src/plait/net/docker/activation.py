@@ -48,8 +48,11 @@ class EngineSocket:
 def _listeners(path: Path) -> set[str]:
     """Return the sockets that listen at a path, like `socket:[INODE]`."""
     sockets, real = set(), os.path.realpath(path)
+    name = os.path.basename(real)
     with suppress(OSError):
         for line in (_PROC / "net/unix").read_text(errors="replace").splitlines():
+            if not line.endswith(name):
+                continue  # Each container's shim has a listener, too.
             match line.split(maxsplit=7):
                 case [_, _, _, flags, _, _, inode, at] if flags == _LISTENS and os.path.realpath(at) == real:
                     sockets.add(f"socket:[{inode}]")

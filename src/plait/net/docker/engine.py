@@ -23,6 +23,7 @@ TIMEOUT_S = 90.0
 _EVENTS = quote('{"type":["container","network","service","node","plugin"]}')
 _ALL_TASKS = quote('{"runtime":["container","attachment",""]}')
 _NETWORK_EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
+_STOPPED = quote('{"status":["created","restarting","exited"]}')
 _MAX_EVENT_BYTES = 1 << 20
 _AT_ONCE = 64
 _FORBIDDEN, _NOT_FOUND, _CONFLICT, _NO_MANAGER = 403, 404, 409, 503
@@ -78,6 +79,15 @@ class DockerEngine:
     async def containers(self) -> list[ListedContainer]:
         """All that there are, running or not. This question alone waits for nothing that Docker does."""
         return await self._get("/containers/json?all=true", list[ListedContainer])
+
+    async def stopped_containers(self) -> list[ListedContainer]:
+        """As `containers`, but only those that can start, or are starting."""
+        return await self._get(f"/containers/json?filters={_STOPPED}", list[ListedContainer])
+
+    async def containers_with_id(self, id: str) -> list[ListedContainer]:
+        """As `containers`, but only this one, if it exists. A relay does not pass this request on."""
+        filters = quote(msgspec.json.encode({"id": [id]}))
+        return await self._get(f"/containers/json?all=true&filters={filters}", list[ListedContainer])
 
     async def container(self, id: str) -> Container | None:
         """None: it is gone."""

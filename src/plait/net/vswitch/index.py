@@ -103,7 +103,7 @@ class SwitchIndex:
 
     def on_bridge(self, bridge: str) -> Iterator[Interface]:
         """The bridge's interfaces."""
-        return (self.interfaces[name] for name in self._on_bridge.get(bridge, ()))
+        return map(self.interfaces.__getitem__, self._on_bridge.get(bridge, ()))
 
     def owned(self, names: Iterable[str], bridge: str) -> Iterator[Interface]:
         """Yield those of these interfaces that Plait has created on the bridge, sorted by name."""

@@ -69,7 +69,9 @@ def plan_plug(index: SwitchIndex, bridge: str, requests: Sequence[PlugRequest]) 
     the device again, under the same port number.
     """
     uuid = index.bridges[bridge][0]
-    taken = {number for port in index.on_bridge(bridge) for number in _numbers(port)}
+    taken = {
+        number for port in index.on_bridge(bridge) for number in (port.ofport, port.ofport_request) if number
+    }
     corrections: list[Operation] = []
     added: list[dict[str, Any]] = []
     removed: list[Uuid] = []
@@ -298,10 +300,6 @@ def moved_ports(bridge: Uuid, *, added: Sequence[NamedUuid], removed: Sequence[U
     changes: list[tuple[str, Sequence[str]]] = [("delete", removed), ("insert", added)]
     mutations = [("ports", mutator, ports) for mutator, ports in changes if ports]
     return [mutate("Bridge", is_row(bridge), mutations)] if mutations else []
-
-
-def _numbers(interface: Interface) -> Iterator[int]:
-    return (number for number in (interface.ofport, interface.ofport_request) if number is not None)
 
 
 def _port_uuids(interfaces: Sequence[Interface]) -> Iterator[Uuid]:
