@@ -116,7 +116,7 @@ class Engine:
         if is_new and not self.docker("images", "--quiet", IMAGE):
             self.docker("import", *_SETTINGS, str(write_image(self._files)), IMAGE)
 
-    def start_dockerd(self, *options: str) -> None:
+    def start_dockerd(self, *options: str, timeout_s: float = 40) -> None:
         """Start dockerd and wait until it answers."""
         if self._dockerd is not None:
             raise LabError(f"dockerd of {self.host.name} runs already: kill it first")
@@ -150,16 +150,18 @@ class Engine:
                 raise LabError(f"dockerd of {self.host.name} has ended: {_last_line(self.log)}")
             return self.socket.exists() and self._is_answering()
 
-        wait_until(answers, f"dockerd of {self.host.name} answers", timeout_s=40, every_s=0.02, of=[dockerd])
+        wait_until(
+            answers, f"dockerd of {self.host.name} answers", timeout_s=timeout_s, every_s=0.02, of=[dockerd]
+        )
 
-    def kill_dockerd(self, number: signal.Signals = signal.SIGKILL) -> None:
+    def kill_dockerd(self, number: signal.Signals = signal.SIGKILL, *, timeout_s: float = 20) -> None:
         """End dockerd and wait until it is gone. Its containers die with it when it starts again."""
         dockerd = self._dockerd
         if dockerd is None:
             raise LabError(f"dockerd of {self.host.name} does not run: start it first")
         self.signal_dockerd(number)
-        if not dockerd.id.wait_gone(20):
-            raise LabError(f"dockerd of {self.host.name} still runs 20 s after {number.name}")
+        if not dockerd.id.wait_gone(timeout_s):
+            raise LabError(f"dockerd of {self.host.name} still runs {timeout_s:g} s after {number.name}")
         self.socket.unlink(missing_ok=True)
 
     def signal_dockerd(self, number: signal.Signals) -> None:
