@@ -84,6 +84,33 @@ async def test_a_container_gets_its_address_and_groups_without_a_look_at_the_oth
 
 
 @on_host
+async def test_a_restart_waits_for_no_inspection_if_all_others_are_in_its_network(host, docker):
+    await run(docker, "other")
+    web = await run(docker, "web")
+    address = web.endpoints["back"]["IPAddress"]
+    with patch.object(host.agent.plugin._starting, "_inspect") as inspect:
+        await restart(docker, web)
+    assert (inspect.call_count, web.endpoints["back"]["IPAddress"]) == (0, address)
+
+
+@pytest.mark.slow
+def test_a_thousand_containers_return_after_a_crash_of_docker():
+    async def crash():
+        async with docker_host(random.Random(0)) as host:
+            docker = host.docker
+            await docker.create_network("wide", "10.64.0.0/20")
+            docker.on_running = lambda container: None
+            for batch in range(50):
+                await asyncio.gather(*(run(docker, f"c{batch}-{n}", networks=("wide",)) for n in range(20)))
+            docker.crash()
+            await asyncio.sleep(300)
+            await host.check_settled()
+            assert len(host.running()) == 1000
+
+    rush(crash())
+
+
+@on_host
 async def test_a_running_container_gets_its_own_former_address_and_not_a_stopped_one_s(host, docker):
     job = await run(docker, "job")
     web = await run(docker, "web", {"plait.groups": "jail"}, networks=("front",))

@@ -12,7 +12,7 @@ from tests.lab.failures.test_switch_restart import finish_start, restart_switch
 from tests.lab.outside.ways import exit_of
 
 from plait.diagnose.status import overview
-from plait.lab.engine import DISK, WITHOUT_BRIDGE
+from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.errors import CommandError
 from plait.lab.image import PAGE
 from plait.lab.switch import run
@@ -27,9 +27,6 @@ def crash(engine, name):
 
 def test_containers_have_their_own_groups_while_dockerd_starts(lab, engines, network):
     web, h1 = network(hosts=("h1", "h2")), engines["h1"]
-    # A real host's agent sees Docker's data, but a lab has it in another mount namespace.
-    data = h1.host.directory / "images/network"
-    data.symlink_to(f"/proc/{h1.host.journal.process(f'h1/{DISK}').id.pid}/root{data}")
     lab.frontend.run(lambda intent: intent.groups.create("inner"))
     target = start(engines["h2"], web, "target", "--label=plait.groups=inner")
     probe = ("sh", "-c", f"ping -q -c 1 -W 3 {target} >/dev/null; echo $?; exec sleep 600")
@@ -44,7 +41,6 @@ def test_containers_have_their_own_groups_while_dockerd_starts(lab, engines, net
     h1.kill_dockerd(signal.SIGTERM)
     h1.start_dockerd(WITHOUT_BRIDGE)
     assert wait_until(lambda: results(2), "both have probed again", every_s=0.5) == ["0", "1"]
-    data.unlink()
     h1.docker("rm", "--force", "member")
     engines["h2"].docker("rm", "--force", "target")
     lab.frontend.run(lambda intent: intent.groups.delete("inner"))

@@ -129,6 +129,7 @@ class ContainerFollower:
         """They begin as recorded, or an owner that is inspected first would lose their labels."""
         swarm.catalogs.watchers.append(self._inspect_tasks)
         starting.running = lambda: set(map(self._titles.get, self._started))
+        starting.outsiders = self._outsiders
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
         site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -143,6 +144,14 @@ class ContainerFollower:
     async def note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""
         self.guard.put(read_call("moved", request, MovedProject))
+
+    def _outsiders(self, network: str) -> set[str]:
+        """Return the running containers that no inspection has shown in a network (Docker's id)."""
+        members = set()
+        for id, container in self._running.items():
+            if any(joined.network_id == network for joined in container.networks.values()):
+                members.add(id)
+        return self._started - members
 
     def _judge_again(self) -> None:
         for id in self._running:

@@ -40,12 +40,13 @@ class StartingContainers:
     """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
 
     `owner_of` returns the id of the container that has a sandbox, or "". `running` returns the names of the
-    containers that run, as the events say.
+    containers that run, as the events say, and `outsiders` the ids of those that are not in a network.
     """
 
     def __init__(self, engine: DockerEngine, owner_of: Callable[[str], str] = lambda sandbox: "") -> None:
         self.has_started = False
         self.running: Callable[[], Collection[str | None]] = set
+        self.outsiders: Callable[[str], Collection[str]] = lambda network: ()
         self._owner_of = owner_of
         self._engine = engine
         self._listing = SharedWork(partial(self._list, only_stopped=False))
@@ -92,9 +93,8 @@ class StartingContainers:
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
         running = self.running()
-        is_crowded = len(running) > CROWD
-        are_stopped = set(titles).isdisjoint(running)
-        listing = self._listing_of_stopped if is_crowded and are_stopped else self._listing
+        only_stopped = len(running) > CROWD and set(titles).isdisjoint(running)
+        listing = self._listing_of_stopped if only_stopped else self._listing
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
                 listed = await listing.after_now()
@@ -105,13 +105,17 @@ class StartingContainers:
             for container in listed
             if container.may_join(network, names)
         }
-        if is_crowded:
-            remaining = {id: title for id, title in remaining.items() if title}
+        titled = {id: title for id, title in remaining.items() if title}
+        if titled and only_stopped:
+            remaining = dict.fromkeys(self.outsiders(network), "") | remaining
+        # A wait for the last candidate's inspection is shorter than the inspections of a crowd.
+        skips_others = len(remaining) - len(titled) > CROWD
+        if skips_others:
+            remaining = titled
         # Docker asks for a network's addresses in turn, so a wait for each would add up.
         if overdue := {remaining[id] for id in self._overdue & remaining.keys()} - {""}:
             return overdue
-        # In a crowd the last candidate needs its inspection, too, because the others were not ruled out.
-        while len(set(remaining.values())) > (0 if is_crowded else 1):
+        while len(set(remaining.values())) > (0 if skips_others else 1):
             # Those with a title come first: if all of these return, the others need no inspection.
             ids = sorted(remaining, key=lambda id: not remaining[id])[:_AT_ONCE]
             for id in (id for id in ids if id not in self._inspections):
