@@ -59,10 +59,9 @@ class PublishedListeners(Part):
 
     async def check(self, now: float) -> None:
         """Read the listeners once. `now` is in monotonic seconds."""
-        before = self._started_at
-        self._started_at = {
-            plugged: before.get(plugged, now) for plugged in self._engine.view.all(Attachment)
-        }
+        attachments = list(self._engine.view.all(Attachment))
+        if attachments != list(self._started_at):
+            self._started_at = {plugged: self._started_at.get(plugged, now) for plugged in attachments}
         ports = dict(self._containers())
         published = self._publications_of(ports)
         by_container = await asyncio.to_thread(_read_listeners, published) if published else {}

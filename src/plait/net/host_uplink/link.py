@@ -12,6 +12,7 @@ import re
 import socket
 import sys
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -143,7 +144,7 @@ def default_devices() -> set[str]:
 
 def internet_devices() -> dict[int, str]:
     """Return a device with a default route for each IP version that has one. Raises OSError."""
-    names = dict(socket.if_nameindex())
+    names = {index: name for name, index in _default_devices().items()}
     routes = sorted(
         (each for each in routing.routes() if each.prefix.endswith("/0")), key=lambda each: -each.metric
     )
@@ -159,7 +160,12 @@ def prefixes() -> list[str]:
 
 def _default_devices() -> dict[str, int]:
     indexes = {each.device for each in routing.routes() if each.prefix.endswith("/0")}
-    return {name: index for index, name in socket.if_nameindex() if index in indexes}
+    devices = {}
+    # A list of all devices would cost time for each container of the host.
+    for index in filter(None, indexes):
+        with suppress(OSError):  # The device has just been removed.
+            devices[socket.if_indextoname(index)] = index
+    return devices
 
 
 def public_addresses() -> tuple[str, ...]:
