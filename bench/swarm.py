@@ -99,7 +99,7 @@ def main() -> None:
     parser.add_argument("--turns", type=int, default=5)
     turns = parser.parse_args().turns
     if not HAS_IPVS:
-        parser.error("this kernel has no IPVS: run 'modprobe ip_vs', or use scripts/kernel")
+        parser.error("this kernel has no IPVS: use scripts/kernel")
     figures: defaultdict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, store="etcd") as lab:
         lab.provider.remove_filter()

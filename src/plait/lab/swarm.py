@@ -1,5 +1,6 @@
 """A Docker swarm of the hosts of a lab with a provider, for its demo, tests and benchmark."""
 
+import os
 from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -17,8 +18,10 @@ from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
 T = TypeVar("T")
-HAS_IPVS = Path("/proc/net/ip_vs").exists()
-"""Docker needs it for an overlay's virtual addresses, and for its ingress."""
+HAS_IPVS = Path("/proc/net/ip_vs").exists() or any(
+    Path("/lib/modules", os.uname().release).glob("kernel/net/netfilter/ipvs/ip_vs.ko*")
+)
+"""Docker loads this module for an overlay's virtual addresses, and for its ingress."""
 
 
 @dataclass(frozen=True, slots=True)

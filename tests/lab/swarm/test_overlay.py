@@ -3,6 +3,7 @@
 Without IPVS, the overlay's virtual addresses and Docker's ingress are left out; `make gate` has them.
 """
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -89,7 +90,7 @@ def test_installing_plait_changes_nothing_for_a_swarm_on_overlays(overlay: tuple
     assert facts["s_db.1: tasks.db"] == ["s_db.1 in s_back", "s_db.2 in s_back"]
     assert (facts["s_db.1: egress"], facts["s_api.1: egress"]) == (["False"], ["True"])
     assert [fact for fact, values in facts.items() if "" in values] == [], "the judge itself lost requests"
-    if HAS_IPVS:
+    if HAS_IPVS or os.environ.get("PLAIT_LAB_DATAPATH") == "kernel":  # The gate must not leave it out.
         assert facts["ingress port 80 of s_web at h2 from outside"] == ["s_web.h1", "s_web.h2"]
 
 

@@ -59,7 +59,8 @@ def _lose_store(stage: Stage, swarm: Swarm, client: Task) -> None:
     stage.lab.storage.stop()
     crashed = swarm.tasks()[1]
     swarm.engines["h2"].docker("kill", crashed.container)
-    (address,) = swarm.tasks()[1].addresses.values()
+    (successor,) = swarm.wait(lambda: [task for task in swarm.tasks() if task.host == "h2"], "h2 has a task")
+    (address,) = successor.addresses.values()
     found = soon(f"tasks.web has {address}", lambda: address in _addresses(swarm, client, "tasks.web"))
     stage.claims(f"its successor gets {address}, and h1 learns that by gossip", [found])
     _balances(stage, swarm, client, "h1", "h2", "h3")
