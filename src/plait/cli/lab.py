@@ -25,7 +25,7 @@ from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 
 LAB_VARIABLE = "PLAIT_LAB"
-_DEMOS = ("controllers", "evpn", "swarm")
+_DEMOS = ("compose", "controllers", "evpn", "swarm")
 """The demo NAME has a module `plait.lab.demo.demo_NAME` with `main(lab_name)`, and a row in scripts/demo."""
 
 _which = click.option(
@@ -231,11 +231,14 @@ def down(name: str | None, everything: bool) -> None:
     type=click.IntRange(2, 9),
     help="Run this many controllers instead of an agent on each host.",
 )
-def demo(topic: str | None, name: str | None, controllers: int | None) -> None:
+@click.option("--stay", is_flag=True, help="With 'compose': serve the web UI afterwards, until Ctrl-C.")
+def demo(topic: str | None, name: str | None, controllers: int | None, stay: bool) -> None:
     """Demonstrate Plait in a temporary lab, and verify each step.
 
     Without a topic, it shows networks, routers and security groups on three hosts.
     """
+    if stay and topic != "compose":
+        raise click.UsageError("only the demo 'compose' can stay up: for a lasting lab, run 'plait lab up'")
     require()
     if topic is None:
         from plait.lab.demo.__main__ import main as play
@@ -243,7 +246,8 @@ def demo(topic: str | None, name: str | None, controllers: int | None) -> None:
         status = play(name, controllers)
     else:
         refuse_given("controllers", beside=topic)
-        status = import_module(f"plait.lab.demo.demo_{topic}").main(name)
+        module = import_module(f"plait.lab.demo.demo_{topic}")
+        status = module.main(name, stays=True) if stay else module.main(name)
     click.get_current_context().exit(status)
 
 
