@@ -143,7 +143,8 @@ def test_the_new_user_s_pages_show_only_output_that_the_machines_compare() -> No
 
 def test_the_readme_shows_only_lines_of_the_tutorial_that_the_trials_compare():
     tutorial = (ROOT / "docs/tutorial/shop.md").read_text().splitlines()
-    shown = _CODE.findall((ROOT / "README.md").read_text())[0].splitlines()
+    (session,) = re.findall(r"```console\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    shown = session.splitlines()
     assert [line for line in shown if _PROMPT.sub("", line) not in tutorial] == []
 
 
