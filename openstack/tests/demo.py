@@ -45,8 +45,12 @@ def _create(stage: Stage, cloud: Cloud) -> None:
         "port create web --network front",
         "port create db --network back --security-group db",
     )
-    ports = {cloud.api.find_port(name, ignore_missing=False).id for name in ("web", "db")}
-    stage.claims("Plait has both ports", [soon("they are stored", lambda: ports <= cloud.ports_in_plait())])
+
+    def has_networks() -> bool:
+        listed = stage.prepare("network", "list", "--project", clouds.PROJECT)
+        return "10.1.0.0/24" in listed and "10.2.0.0/24" in listed
+
+    stage.claims("Plait has both networks", [soon("it lists their subnets", has_networks)])
 
 
 def _boot(stage: Stage, cloud: Cloud) -> list[Machine]:
