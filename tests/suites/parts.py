@@ -83,6 +83,7 @@ def gate() -> Iterator[Part]:
     newest_docker = subprocess.check_output(unpack, text=True).strip()
     path = f"PATH={newest_docker}/usr/sbin:{newest_docker}/usr/bin:{os.environ['PATH']}"
     yield _machines("manual")
+    yield Part("demos", ("scripts/demo", "--all"))
     for name, tests in GATE.items():
         labs = (f"tests/lab/{test}" for test in tests)
         yield Part(name, ("env", path, "scripts/kernel", "--strict-skips", *labs))
