@@ -1,6 +1,7 @@
 """All settings of a network namespace that may depend on a device, as the lines that operators know."""
 
 import re
+import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -10,6 +11,7 @@ from plait.net.firewall.listing import NFT, Table
 from plait.net.namespaces import NamespaceUnusable, output
 
 _DEFAULT_QDISC = re.compile(r"qdisc \S+ 0: ")
+_MODULES = Path("/sys/module")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +60,7 @@ def read() -> Inventory:
         groups=tools.ip("maddress"),
         sockets=tools.lines("ss", "--no-header", "--numeric", "--all", "--tcp", "--udp", "--raw", "--packet"),
         bridged_versions=[version for version in versions if _filters_bridges(version)],
-        has_legacy_ebtables=any(Path("/sys/module").glob("ebtable_*/initstate")),
+        has_legacy_ebtables=_has_legacy_ebtables(tools),
         failures=[*(" ".join(table.error.split()) for table in tables if table.error), *tools.failures],
     )
 
@@ -86,6 +88,17 @@ class _Tools:
 
     def ip(self, words: str) -> list[str]:
         return self.lines("ip", "-oneline", *words.split())
+
+
+def _has_legacy_ebtables(tools: _Tools) -> bool:
+    """Whether one of its chains has a rule, or drops. Listing a table that is not loaded would load it."""
+    if shutil.which("ebtables-legacy") is None:
+        return False
+    for module in _MODULES.glob("ebtable_*"):
+        listed = tools.lines("ebtables-legacy", "-t", module.name.removeprefix("ebtable_"), "-L")
+        if any(re.search("entries: [1-9]|policy: DROP", line) for line in listed):
+            return True
+    return False
 
 
 def _nft_sets(tools: _Tools, tables: Sequence[Table]) -> dict[tuple[str, str], str]:

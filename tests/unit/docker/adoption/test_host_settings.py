@@ -1,6 +1,7 @@
 """An adoption is refused if a setting of the host would close less afterwards, or could not be read."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 from tests.unit.docker.adoption.servers import (
@@ -19,6 +20,7 @@ from tests.unit.docker.adoption.test_planner import bridge
 
 from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Kernel
+from plait.net import inventory
 from plait.net.firewall.listing import of_nft
 from plait.net.inventory import Inventory
 
@@ -340,3 +342,12 @@ def test_a_default_drop_within_a_bridge_is_an_obstacle_if_the_firewall_sees_such
     table = nft("forward", f"ip saddr 172.18.0.0/16 {to}accept", "drop")
     host = Inventory(tables=[table], bridged_versions=versions)
     assert verdict(checked(server(container(), container("db")), host)) == expected
+
+
+@pytest.mark.parametrize(("entries", "policy"), [(0, "ACCEPT"), (2, "ACCEPT"), (0, "DROP")])
+def test_a_loaded_table_of_ebtables_counts_only_if_it_filters(tmp_path, monkeypatch, entries, policy):
+    (tmp_path / "ebtable_filter").mkdir()
+    monkeypatch.setattr(inventory, "_MODULES", tmp_path)
+    monkeypatch.setattr("shutil.which", lambda program: program)
+    tools = SimpleNamespace(lines=lambda *_: [f"Bridge chain: FORWARD, entries: {entries}, policy: {policy}"])
+    assert inventory._has_legacy_ebtables(tools) == ((entries, policy) != (0, "ACCEPT"))
