@@ -195,7 +195,7 @@ class ProjectFolder:
         """Apply rule 6."""
         try:
             (self.path / name).unlink(missing_ok=True)
-            self._replace(self.path / name, _read(self.override))
+            self._replace(self.path / name, _read(self.override), like=self.override)
         except OSError as error:
             raise Invalid(f"{self.path / name} can't be written: {error.strerror}") from None
 
@@ -215,12 +215,12 @@ class ProjectFolder:
         except OSError as error:
             raise Invalid(f"{file} can't be written: {error.strerror}") from None
 
-    def _replace(self, file: Path, text: str) -> None:
-        """Keep a file's owner, mode and link. A new file is like the project's first, also under sudo."""
+    def _replace(self, file: Path, text: str, *, like: Path | None = None) -> None:
+        """Keep a file's owner, mode and link. A new file is `like` this one, or the project's first."""
         if not text and file not in self.env_files and not file.is_symlink():
             file.unlink()
             return
-        model = (file if file.exists() else self.files[0]).stat()
+        model = (file if file.exists() else like or self.files[0]).stat()
         replace_file(file.resolve(), text.encode(errors="surrogateescape"), mode=model.st_mode & 0o666)
         with suppress(PermissionError):
             os.chown(file, model.st_uid, model.st_gid)

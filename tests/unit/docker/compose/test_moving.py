@@ -112,10 +112,13 @@ async def test_a_text_that_was_appended_through_the_link_is_saved_before_the_fil
     assert not texts.with_first_starts("h1", ["db"]).backup_name
     project.files.folder.write(texts)
     Path(LINK).write_text(edited := f"{texts.override}x-mine: 2\n")
+    Path(LINK).chmod(0o600)
     project, clients = await read()
     for step in steps.write(project, steps.WriteFiles(texts)):
         Executor(project, clients).take(step)
-    assert [copy.read_text() for copy in Path().glob("*.bak")] == [edited]
+    assert [(copy.read_text(), copy.stat().st_mode & 0o777) for copy in Path().glob("*.bak")] == [
+        (edited, 0o600)
+    ]
     assert Path(LINK).read_text() == texts.override
 
 
