@@ -260,7 +260,7 @@ the_only_manager_is_rolled_back() {
     cut_power h3
     boot_snapshot h2
     boot h1
-    eventually h2 "plait status | grep \"run 'plait cluster recover' on a held host\""
+    eventually h2 "plait status | grep \"run 'plait cluster recover' on h1\""
     boot h3
     on_each 'h2 h3' "$(on h1 <<<'plait cluster recover')"
     on h2 <<<'docker restart -t 0 two'

@@ -29,7 +29,7 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     `since`: when the agent lost the store. If not `is_since_exact`, it is the start of an agent that was down
     then, or the present if the agent's watches have not noticed the loss yet.
     `silent`: hosts without a sign of life, and since when. `unknown_groups`: the security groups of other
-    hosts' ports that `records` lack, by id.
+    hosts' ports that `records` lack, by id. `newest_copy`: the host with the newest one, if they differ.
     """
 
     host: str
@@ -41,11 +41,14 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     silent: dict[str, float | None] = {}
     records: dict[str, bytes] = {}
     unknown_groups: tuple[str, ...] = ()
+    newest_copy: str = ""
 
     @property
     def remedy(self) -> str:
         if self.reason == REMOVED:
             return REJOIN
+        if self.newest_copy:
+            return f"{CLUSTER_RECOVERY}; {self.newest_copy} has the newest copy"
         return CLUSTER_RECOVERY if self.is_cluster else RECOVERY
 
     @property

@@ -22,11 +22,14 @@ from plait.store.reads import read_all, readable
 
 
 async def application_problems(
-    store: Store, items: Mapping[str, Item], hosts: Sequence[HostState]
+    store: Store, items: Mapping[str, Item], hosts: Sequence[HostState], held: Set[str]
 ) -> list[Problem]:
-    """Return the services that fail, are stopped, have no host, or are open in a closed application."""
+    """Return the services that fail, are stopped, have no host, or are open in a closed application.
+
+    The store can't show which services run on a `held` host.
+    """
     applications = list(readable(Application, items))
-    dead = {state.host.name for state in hosts if state.is_down}
+    dead = {state.host.name for state in hosts if state.is_down} - held
     healths = {state.host.name: state.health for state in hosts if state.alive and state.health}
     problems: list[Problem] = []
     for project in {application.project for application in applications}:
@@ -38,6 +41,8 @@ async def application_problems(
             # A container in a crash loop has no port between its runs, which is no second problem.
             explained = {problem.subject for problem in reported}
             explained.update(_deploying(application, healths))
+            for host in held:
+                explained.update(f"{service}@{host}" for service in application.services_of(host))
             problems += reported
             problems += _stopped_replicas(application, ports, healths.keys(), explained)
             faults = _faults(application, ports, groups, explained)

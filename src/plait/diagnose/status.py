@@ -42,6 +42,7 @@ from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted
 from plait.model import components, fault_kinds
 from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
+from plait.model.copy_age import newest_host
 from plait.model.entities import Host, PortState, Problem
 from plait.model.faults import Fault
 from plait.model.membership import Admission
@@ -65,7 +66,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     `unknown`: the others, while its agent does not run. `held`: why it does not follow this store, if so.
     `faulty`: the ports that are to be up, and are not. `has_store`: commands can change the store.
-    `is_split`: the cluster has a second store.
+    `is_split`: the cluster has a second store. `newest_copy`: the held host to recover from, if any.
     """
 
     state: HostState
@@ -78,6 +79,7 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     faulty: tuple[FaultyPort, ...] = ()
     has_store: bool = True
     is_split: bool = False
+    newest_copy: str | None = None
     acceptances: tuple[Acceptance, ...] = ()
 
     @property
@@ -148,7 +150,14 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             yield fault_kinds.STORE_FROZEN(reason=held.reason)
         elif held is not None:
             lacks = f", and lacks {counted(held.ports, 'port')} of it" if held.ports else ""
-            yield fault_kinds.STORE_NOT_ACCEPTED(reason=held.reason + lacks, host=state.host.name)
+            recovery = ""
+            if self.newest_copy:
+                recovery = (
+                    f"run 'plait cluster recover' on {self.newest_copy}, which has the newest copy; or "
+                )
+            yield fault_kinds.STORE_NOT_ACCEPTED(
+                reason=held.reason + lacks, host=state.host.name, details=recovery
+            )
             yield from (fault_kinds.DUPLICATE_ADDRESS(address=address) for address in held.doubled)
         elif self.is_split and state.health is None and state.agentless is None:
             yield fault_kinds.MAY_FOLLOW_RIVAL(details=details)
@@ -285,14 +294,18 @@ async def overview(store: Store) -> Overview:
     ports = await bound_ports(store)
     of_objects = (
         *await group_problems(store, known),
-        *await application_problems(store, applications.items, known),
+        *await application_problems(store, applications.items, known, held.keys()),
         *await service_problems(store, known, ports),
         *publication_problems(published.items, known, ports),
     )
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
     hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
+    newest_copy = _host_to_recover_on(holding, members)
     return Overview(
-        tuple(replace(host, is_split=is_split, acceptances=acceptances) for host in hosts),
+        tuple(
+            replace(host, is_split=is_split, newest_copy=newest_copy, acceptances=acceptances)
+            for host in hosts
+        ),
         problems=await store.problems(),
         floating=len(floating.items),
         published=len(published.items),
@@ -301,6 +314,13 @@ async def overview(store: Store) -> Overview:
         copies=await _hosts_with_copy(shared, known, members),
         acceptances=acceptances,
     )
+
+
+def _host_to_recover_on(held: Iterable[HeldHost], members: Iterable[Admission]) -> str | None:
+    """Return the held host with the newest copy, if that has more than the store. No confined one counts."""
+    confined = {member.host for member in members if member.is_confined}
+    ages = {record.host: record.copy for record in held if record.copy and record.host not in confined}
+    return newest_host({host: age for host, age in ages.items() if age.is_ahead})
 
 
 async def _hosts_with_copy(

@@ -2,32 +2,36 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+import msgspec
 import structlog
 
+from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
 from plait.agent.faults import STARTING
+from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.planes import ReachPlanes
 from plait.cluster import membership, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.machine import local_faults, machine
-from plait.cluster.recovery import rivals, terms
+from plait.cluster.recovery import evidence, rivals, standby, terms
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.intent.errors import some
-from plait.model import fault_kinds
+from plait.model import copy_age, fault_kinds
 from plait.model.codec import encode
+from plait.model.copy_age import CopyAge
 from plait.model.entities import LiveHost, ProblemReport
 from plait.model.messages import Message
 from plait.net.notify import Notifier
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import Delete, Put, StoreError
+from plait.store.api import Delete, Put, Store, StoreError
 from plait.store.follow import Changes, Full, follow
 from plait.store.open import open_store
 from plait.tasks import closed_after, until_one_ends
@@ -78,10 +82,18 @@ class StandbyCopies(Part):
         self._host = driver.config.host
         self._files = files
         self._copies = Copies(driver.config.state_dir)
+        self._gossip = driver.planes.gossip
+        self._current: tuple[standby.Origin, CopyAge] | None = None
+        driver.parts.get(StoreAcceptance).copy_age = self._age_beside
+
+    def handlers(self) -> Mapping[str, Handler]:
+        return {evidence.CALL: self._evidence}
 
     async def run(self) -> None:
+        self._note_copy(await asyncio.to_thread(self._copies.read_current))
         await self._engine.gate.opened()
         keeper = Keeper(self._store, self._host, self._copies, self._report)
+        keeper.on_copy = self._note_copy
         while True:
             if self._is_keeper():
                 await until_one_ends(keeper.run(), self._while_keeper())
@@ -91,7 +103,22 @@ class StandbyCopies(Part):
                     await self._store.commit([], [Delete(keys.standby(self._host))])
                     await keeper.protect_former()
                     self._copies.set_aside()
+                    self._note_copy(None)
             await self._pause()
+
+    def _note_copy(self, copy: standby.Copy | None) -> None:
+        self._current = (copy.origin, copy.age) if copy else None
+        if self._gossip is not None:
+            self._gossip.share(copy_age.CARD, msgspec.json.encode(copy.age) if copy else b"")
+
+    async def _age_beside(self, store: Store) -> CopyAge | None:
+        if self._current is None:
+            return None
+        return await standby.age_beside(store, *self._current)
+
+    async def _evidence(self, request: dict[str, Any]) -> evidence.Evidence:
+        cards = self._gossip.shared(copy_age.CARD) if self._gossip else {}
+        return evidence.Evidence(frozenset(cards), copy_age.ages_in(cards))
 
     def _is_keeper(self) -> bool:
         earlier = sum(

@@ -79,7 +79,7 @@ STORE_FROZEN = FaultKind(
 STORE_NOT_ACCEPTED = FaultKind(
     "store-not-accepted",
     "keeps its flows and does not follow this store: {reason}",
-    "'plait store accept {host}' makes the host follow it",
+    "{details}'plait store accept {host}' makes the host follow it",
     layout=IN_BRACKETS,
 )
 DUPLICATE_ADDRESS = FaultKind(

@@ -16,6 +16,7 @@ import msgspec
 
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.copy_age import CopyAge
 from plait.model.entities import Entity
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, StoreError
@@ -38,6 +39,7 @@ class HeldHost(Entity, frozen=True, kw_only=True, gc=False):
     """A host that does not follow this store, and why. `ports`: how many of its ports the store lacks.
 
     `doubled`: addresses of these ports that the store has given to other ports since.
+    `copy`: the age of its standby copy, if it has one.
     """
 
     kind: ClassVar[str] = "held host"
@@ -47,6 +49,7 @@ class HeldHost(Entity, frozen=True, kw_only=True, gc=False):
     ports: int = 0
     doubled: tuple[str, ...] = ()
     is_by_seal: bool = False
+    copy: CopyAge | None = None
 
 
 class FollowedStore(msgspec.Struct, frozen=True, kw_only=True):

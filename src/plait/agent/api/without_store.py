@@ -23,7 +23,7 @@ from plait.agent.engine import PORTION
 from plait.agent.faults import STARTING
 from plait.agent.part import Part
 from plait.diagnose.agent_view import CALL, AgentView
-from plait.model import formats
+from plait.model import copy_age, formats
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Host, LiveHost, Port
 from plait.model.membership import Admission
@@ -136,7 +136,19 @@ class WithoutStore(Part):
             silent=self.silent_hosts(),
             records=records,
             unknown_groups=tuple(id for id in groups if keys.group(id) not in records),
+            newest_copy=self._host_with_newest_copy(),
         )
+
+    def _host_with_newest_copy(self) -> str:
+        """Return "" if all copies have the same policy. A confined host's word does not count."""
+        gossip = self._driver.planes.gossip
+        ages = copy_age.ages_in(gossip.shared(copy_age.CARD) if gossip else {})
+        for member in self._notes.members:
+            if member.is_confined:
+                ages.pop(member.host, None)
+        if len({age.policy for age in ages.values()}) < 2:
+            return ""
+        return copy_age.newest_host(ages) or ""
 
     def silent_hosts(self) -> dict[str, float | None]:
         """Return the hosts without a sign of life, and since when. Without gossip, none is known."""

@@ -10,7 +10,7 @@ agent creates a store only if its state cache has no network, so the agent and t
 any order.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from uuid import uuid4
 
@@ -19,6 +19,7 @@ import structlog
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.part import Part
 from plait.model.codec import encode
+from plait.model.copy_age import CopyAge
 from plait.model.entities import Port
 from plait.retry import Retry
 from plait.store import keys
@@ -50,6 +51,8 @@ class StoreAcceptance(Part):
         restart: Callable[[], None],
         check_every_s: float = CHECK_EVERY_S,
     ) -> None:
+        self.copy_age: Callable[[Store], Awaitable[CopyAge | None]] | None = None
+        """Compares this host's standby copy with the refused store."""
         self._known = known
         self._host = host
         self._open_store = open_store
@@ -114,6 +117,7 @@ class StoreAcceptance(Part):
             ports=len(lost),
             doubled=await _conflicting_addresses(store, lost),
             is_by_seal=different.is_seal,
+            copy=await self.copy_age(store) if self.copy_age else None,
         )
         if held == self._declared:
             with suppress(LeaseLost):

@@ -35,6 +35,7 @@ from plait.operations.cluster.membership import accept_losses, encrypt, members
 from plait.operations.results import named
 
 if TYPE_CHECKING:
+    from plait.cluster.admission.tokens import Token
     from plait.cluster.files import Files
     from plait.cluster.steps import Step
 
@@ -188,6 +189,11 @@ def join(
             run(join_protocol.authority(read))
             carry_out([_forget_original(files)], is_dry=is_dry)
         if files.is_member and not is_clone:
+            if name not in (None, member_name(files)):
+                raise click.ClickException(
+                    f"this host is the member {member_name(files)!r}: leave out --name {name}, or rename the "
+                    "host by 'plait cluster leave' and a new join (docs/how-to/replace-server.md)"
+                )
             follow = returning.preview if is_dry else returning.return_to
             run(follow(files, read, Copies(options_with({}).state_dir), say, is_forced=force, trusts=trust))
             host, may_manage = member_name(files), False
@@ -195,6 +201,8 @@ def join(
             if joining.is_of(files, read):
                 with suppress(*([StoreError] if is_dry else [])):
                     may_manage = run(is_promotion_due(files, read.secret))
+            if not is_dry:
+                _repair_identity(files, read)
             carry_out([starting.start_agent()], is_dry=is_dry)
         else:
             carry_out([starting.check_switch()], is_dry=is_dry)
@@ -219,6 +227,15 @@ def join(
             own = manager_address(files, address, files.read().store)
             carry_out(NewManager(files, host, own, read.secret).steps(), is_dry=is_dry)
     session.send(named({"name": host}))
+
+
+def _repair_identity(files: "Files", token: "Token") -> None:
+    from plait.cluster.recovery import returning
+    from plait.features.encryption.membership import FILE, remembered
+
+    config = options_with({})
+    if (kept := remembered(config.state_dir / FILE)) is not None and kept.here.name == config.host:
+        run(returning.repair_identity(files, token, kept.here, config.mesh, say))
 
 
 def _forget_original(files: "Files") -> "Step":

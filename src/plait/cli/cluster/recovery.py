@@ -2,6 +2,7 @@
 
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ from plait.cli.commands import local_command
 from plait.cli.session import Session
 
 if TYPE_CHECKING:
+    from plait.cluster.recovery.evidence import Evidence
     from plait.cluster.recovery.recovery_plan import Plan
 
 
@@ -24,7 +26,11 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path, dir_okay=False),
     help="A standby copy or a dump [default: this host's current standby copy].",
 )
-@click.option("--force", is_flag=True, help="Recover even if the store or another manager answers.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Recover even if the store or another manager answers, or another host has a newer copy.",
+)
 @steps.name_option
 @steps.address_option
 @firewall.no_firewall
@@ -40,9 +46,9 @@ def recover(
 ) -> None:
     """Make this host the only manager, after most managers or their data were lost for good.
 
-    Run this on one host only, and on a manager if one is left. Containers keep running. Managers that don't
-    answer are deleted with their containers' ports, and can join again. If they were only cut off, the
-    cluster is split, and 'plait status' shows how to end that.
+    Run this on one host only: the one that 'plait status' names, or else a manager if one is left. Containers
+    keep running. Managers that don't answer are deleted with their containers' ports, and can join again. If
+    they were only cut off, the cluster is split, and 'plait status' shows how to end that.
     """
     from plait.cluster import docker, services
     from plait.cluster.admission.admission import check_name
@@ -73,7 +79,14 @@ def recover(
             replaced = copies.read_current() if force and before.is_member else None
             plan = run(
                 recovery_plan.decide(
-                    files, copy, host=host, own=own, is_forced=force, is_own_copy=not file, replaced=replaced
+                    files,
+                    copy,
+                    host=host,
+                    own=own,
+                    is_forced=force,
+                    is_own_copy=not file,
+                    replaced=replaced,
+                    ask_gossip=partial(_ask_gossip, session),
                 )
             )
         _describe(plan)
@@ -92,13 +105,25 @@ def recover(
     files.recovery_plan.unlink()
 
 
+async def _ask_gossip(session: Session) -> "Evidence":
+    """Return no evidence if no agent runs here, because a repair must not need one."""
+    from msgspec import convert
+
+    from plait.agent.api.calls import CallFailed
+    from plait.cluster.recovery.evidence import CALL, Evidence
+
+    try:
+        return convert(await session.call(CALL, timeout_s=10.0), Evidence)
+    except CallFailed:
+        return Evidence()
+
+
 def _describe(plan: "Plan") -> None:
     from plait.cluster.recovery.history import changes_between, history_of
 
-    made_at = plan.copy.origin.made_at
-    when = (
-        time.strftime(", and was written at %Y-%m-%d %H:%M:%S %Z", time.localtime(made_at)) if made_at else ""
-    )
+    when = ""
+    if changed_at := plan.copy.origin.changed_at:
+        when = time.strftime(", and its last change is of %Y-%m-%d %H:%M:%S %Z", time.localtime(changed_at))
     say(f"the copy has {len(plan.copy.records)} records{when}")
     if host := plan.recovery.confined:
         say(f"the copy comes from the confined host {host}, so other hosts join with --trust {host}")

@@ -141,7 +141,7 @@ class _BundleParts:
             store = self._session.open_store()
             try:
                 async with asyncio.timeout(PATIENCE_S):
-                    self._problems = await store.problems()
+                    self._problems = tuple(map(str, await store.problems()))
                     self._stored = await store.snapshot(keys.ROOT)
             finally:
                 await store.close()

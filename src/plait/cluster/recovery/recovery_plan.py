@@ -2,9 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 from uuid import uuid4
 
 import msgspec
@@ -12,15 +13,18 @@ from msgspec.structs import replace
 
 from plait.cluster import options
 from plait.cluster.admission import joining
+from plait.cluster.admission.join_protocol import JOIN_PORT
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates, renewal
-from plait.cluster.recovery import rivals, standby, trust
+from plait.cluster.recovery import evidence, rivals, standby, trust
+from plait.cluster.recovery.evidence import AskGossip, Evidence
 from plait.cluster.recovery.history import Fork, forks_after
 from plait.cluster.recovery.standby import Copies, Copy
 from plait.cluster.services import MachineError
 from plait.model.codec import decode
+from plait.model.copy_age import CopyAge, newest_host
 from plait.model.formats import NewerFormat
 from plait.model.membership import Admission, ClusterSettings, Recovery
 from plait.net.netlink import all_addresses
@@ -29,6 +33,9 @@ from plait.store.api import StoreDenied, StoreError
 from plait.store.moving.records import OF_JOINED_HOSTS
 from plait.store.open import open_store
 from plait.tasks import closed_after
+
+DOUBT_S = 20
+"""Gossip may take this long to notice that a host has just died."""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,7 +90,7 @@ def choose_copy(files: Files, copies: Copies, file: Path | None) -> Copy:
             )
         return own_copy
     named = standby.read(file)
-    if own_copy is not None and own_copy.origin.made_at > named.origin.made_at:
+    if own_copy is not None and own_copy.origin.is_later_than(named.origin):
         # Since then, hosts may have been revoked, or have changed their keys.
         of_hosts = (*OF_JOINED_HOSTS, keys.INVENTORY)
         records = {key: value for key, value in named.records.items() if not key.startswith(OF_JOINED_HOSTS)}
@@ -106,6 +113,7 @@ async def decide(
     is_forced: bool,
     is_own_copy: bool,
     replaced: Copy | None,
+    ask_gossip: AskGossip,
 ) -> Plan:
     """Ask the other hosts, and return the plan. Raises MachineError if the cluster needs no recovery here.
 
@@ -128,21 +136,28 @@ async def decide(
         *joining.manager_addresses(files),
         *(at for manager in managers for at in addresses_by_host[manager.host]),
     }
-    answers, is_outdated = await asyncio.gather(
+    answers, (is_outdated, age, stored) = await asyncio.gather(
         rivals.fetch_terms(known.union(*addresses_by_host.values()) - set(own.advertised) - all_addresses()),
-        _is_outdated(files, copy, known),
+        _ask_store(files, copy, known),
     )
     terms = {address: answer.recovery.term for address, answer in answers.items()}
     term = max(files.recovery().term, copy.recovery.term)
     confined = trust.confined_source(admitted, copy, host)
+    silent = (manager.host for manager in managers if addresses_by_host[manager.host].isdisjoint(terms))
+    # A manager that was restored at another address shows only in its store.
+    dead = tuple(manager for manager in silent if manager not in stored.running)
     if not is_forced:
         # A file that the operator names may be from any store, so it proves nothing about this one.
         _refuse_needless(terms, term, is_outdated=is_outdated and is_own_copy, has_ca=signer is not None)
         trust.prefer_unconfined(admitted, confined)
+        heard = await _refuse_heard(dead, ask_gossip, etcd_port=etcd.port(files))
+        if is_own_copy:
+            ignored = {host, *(member.host for member in admitted if member.is_confined)}
+            ages = {name: at for name, at in (heard.ages | stored.ages).items() if name not in ignored}
+            _refuse_older(age, ages, must_run_here=signer is not None and not is_outdated)
     before = settings_of(copy).authorities
     trusted = certificates.split_bundle(files.authorities.read_text()) if signer else []
     new = signer or certificates.new_authority(now)
-    dead = tuple(manager.host for manager in managers if addresses_by_host[manager.host].isdisjoint(terms))
     former = (
         *copy.recovery.former_authorities,
         *(certificates.fingerprint(authority.encode()) for authority in before),
@@ -193,22 +208,60 @@ def _refuse_needless(terms: dict[str, int], term: int, *, is_outdated: bool | No
         )
 
 
-async def _is_outdated(files: Files, copy: Copy, managers: Iterable[str]) -> bool | None:
-    """Return whether the store is older than the copy; None if no quorum answers."""
+async def _refuse_heard(dead: Iterable[str], ask_gossip: AskGossip, *, etcd_port: int) -> Evidence:
+    """Return gossip's evidence, once it agrees that these managers are dead."""
+    deadline = time.monotonic() + DOUBT_S
+    while True:
+        heard = await ask_gossip()
+        if not (alive := heard.running.intersection(dead)):
+            return heard
+        if time.monotonic() >= deadline:
+            raise MachineError(
+                f"the manager {min(alive)} is alive by gossip, but does not answer by TCP: open the ports "
+                f"{JOIN_PORT}, {etcd_port} and {etcd_port + 1} to it, or run 'plait doctor' there; --force "
+                "recovers without it, which splits the cluster"
+            )
+        await asyncio.sleep(1)
 
-    async def ask(manager: str) -> bool | None:
+
+def _refuse_older(own: CopyAge, others: Mapping[str, CopyAge], *, must_run_here: bool) -> None:
+    """`must_run_here`: a member would leave the recovery to this manager."""
+    newest = newest_host(others)
+    if newest is None or not others[newest].is_newer_than(own):
+        return
+    remedy = "run this command there"
+    if must_run_here:
+        remedy = "copy its /var/lib/plait/standby/current.dump here, and name that file with --from"
+    raise MachineError(f"{newest} has a newer copy than this host: {remedy}; --force gives up its changes")
+
+
+class _StoreAnswer(NamedTuple):
+    """`is_outdated`: the store is older than the copy; None if no quorum answers. `age`: the copy's."""
+
+    is_outdated: bool | None
+    age: CopyAge
+    evidence: Evidence = Evidence()
+
+
+async def _ask_store(files: Files, copy: Copy, managers: Iterable[str]) -> _StoreAnswer:
+    """Compare the copy with each manager's store. One that is current counts first."""
+
+    async def ask(manager: str) -> _StoreAnswer | None:
         try:
             url = options.store_url(files, [etcd.endpoint(files, manager)])
             async with closed_after(open_store(url)) as store:
                 comparison = await standby.compare(store, copy)
+                if not comparison.lacks_changes and (comparison.is_same or comparison.is_successor):
+                    return _StoreAnswer(False, copy.age)
+                age = await standby.age_beside(store, copy.origin, copy.age)
+                return _StoreAnswer(True, age, await evidence.in_store(store))
         except StoreDenied:
-            return False
+            return _StoreAnswer(False, copy.age)
         except StoreError:
             return None
-        return comparison.lacks_changes or not (comparison.is_same or comparison.is_successor)
 
-    answers = await asyncio.gather(*map(ask, managers if files.is_member else ()))
-    return min((answer for answer in answers if answer is not None), default=None)
+    answers = filter(None, await asyncio.gather(*map(ask, managers if files.is_member else ())))
+    return min(answers, key=lambda answer: bool(answer.is_outdated), default=_StoreAnswer(None, copy.age))
 
 
 def settings_of(copy: Copy) -> ClusterSettings:

@@ -7,6 +7,7 @@ Rule 2: the file that ends a change is written last, so an interrupted one is re
 import asyncio
 import time
 from contextlib import suppress
+from ipaddress import IPv4Network
 
 from plait.cluster import services
 from plait.cluster.admission import join_protocol, joining, reaching
@@ -31,12 +32,15 @@ from plait.cluster.recovery.standby_keeper import Keeper, dated_copy
 from plait.cluster.recovery.terms import Term
 from plait.cluster.steps import Say
 from plait.intent.cluster.docker import docker_networks, write_docker
+from plait.intent.cluster.mesh import is_another_machine, join_mesh
 from plait.intent.errors import NotGranted, Stale, some
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
+from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import StoreError
 from plait.store.open import open_store
+from plait.store.reads import read_object
 from plait.tasks import closed_after
 
 _READS_WITHIN_S = 5.0
@@ -123,6 +127,22 @@ async def return_to(
         await _record_again(files, networks, say)
     if changes_term:
         await _report_losses(files, copies, say)
+
+
+async def repair_identity(files: Files, token: Token, own: MeshHost, network: IPv4Network, say: Say) -> None:
+    """Replace a former machine's key of the mesh. Raises NotAdmitted, StoreError, IntentError."""
+    url = files.read().store
+    async with closed_after(open_store(url)) as store:
+        known, _ = await read_object(store, MeshHost, keys.mesh_host(own.name))
+        if not is_another_machine(known, own):
+            return
+        # The manager answers this only for a valid token. The former machine has a valid certificate, too.
+        trusted = await join_protocol.authority(token)
+        await join_protocol.ask(
+            token.address, token.port, AskForHistory(token.secret), History, trusted=trusted
+        )
+        say(f"replace the key that a former machine had as host {own.name!r}")
+        await join_mesh(for_member(url, store), own, network, has_token=True)
 
 
 async def _term_at(token: Token) -> tuple[str, Term]:

@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from plait.input_file import as_utf8
+from plait.model.copy_age import CopyAge
 from plait.model.formats import NewerFormat
 from plait.model.membership import Recovery
 from plait.net.files import write_secret
@@ -46,6 +47,16 @@ class Origin(msgspec.Struct, frozen=True):
     policy: str = ""
     changed: tuple[int, float] | None = None
 
+    @property
+    def changed_at(self) -> float:
+        """The date of the content. A copy of an earlier version has only that of its writing."""
+        return self.changed[1] if self.changed else self.made_at
+
+    def is_later_than(self, other: "Origin") -> bool:
+        if self.changed and other.changed and self.policy != other.policy:
+            return self.changed_at > other.changed_at
+        return self.made_at > other.made_at
+
 
 class _Header(msgspec.Struct):
     """The fields that a plain dump lacks."""
@@ -66,6 +77,12 @@ class Copy(msgspec.Struct, frozen=True):
     @property
     def recovery(self) -> Recovery:
         return msgspec.json.decode(self.membership.get(keys.RECOVERY, b"{}"), type=Recovery)
+
+    @property
+    def age(self) -> CopyAge:
+        origin = self.origin
+        revision = origin.changed[0] if origin.changed else origin.revision
+        return CopyAge(term=self.recovery.term, revision=revision, policy=origin.policy)
 
     @property
     def digest(self) -> str:
@@ -127,6 +144,18 @@ async def compare(store: Reader, copy: Copy) -> Comparison:
     is_later = last.source == copy.store and copy.origin.revision > last.revision
     lacks = is_later and copy.origin.host not in last.lost and copy.digest != last.digest
     return Comparison(False, last.term > copy.recovery.term, lacks)
+
+
+async def age_beside(store: Reader, origin: Origin, age: CopyAge) -> CopyAge:
+    """Return a copy's age with `is_ahead`: the store lacks its first commit. Raises StoreError."""
+    mark = keys.standby(origin.host)
+    items = (await store.get([mark, keys.RECOVERY])).items
+    if (
+        keys.RECOVERY in items
+        and msgspec.json.decode(items[keys.RECOVERY].value, type=Recovery).term > age.term
+    ):
+        return age  # A recovery begins without marks.
+    return msgspec.structs.replace(age, is_ahead=mark not in items or items[mark].revision < origin.mark)
 
 
 class Copies:

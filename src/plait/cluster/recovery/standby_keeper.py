@@ -53,6 +53,7 @@ class Keeper:
     def __init__(
         self, store: Store, host: str, copies: Copies, on_fault: Callable[[str], None] = lambda reason: None
     ) -> None:
+        self.on_copy: Callable[[Copy], None] = lambda copy: None
         self._store = store
         self._host = host
         self._copies = copies
@@ -113,6 +114,7 @@ class Keeper:
         copy, policy = await asyncio.to_thread(dated_copy, snapshot, origin, self._last)
         await to_its_end(lambda: self._copies.write(standby.encode(copy), now))
         self._last = copy.origin
+        self.on_copy(copy)
         with suppress(StoreDenied):  # Managers keep copies, too.
             await losses.end_repeated(self._store, copy.membership, policy)
         return snapshot.revision, len(snapshot.items)

@@ -65,6 +65,8 @@ def _host(host: "HostOverview", *, is_here: bool) -> Iterator[Finding]:
     name, state = host.state.host.name, host.state
     if host.held is not None:
         remedy = f"correct option store, restore a newer backup, or 'plait store accept {name}'"
+        if host.newest_copy:
+            remedy = host.own_problems[0].remedy
         problem = f"{name} does not follow this store: {host.held.reason}"
         yield _reworded(_kind_of(host.own_problems[0]), problem, remedy)
     elif state.lost_by or (state.health is None and state.agentless is not None):

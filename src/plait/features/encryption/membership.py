@@ -42,6 +42,7 @@ from plait.store.frozen import UnlessFrozen
 
 log = structlog.get_logger("plait.mesh")
 
+FILE = "mesh"
 AGAIN_S = 2.0
 """The longest pause between attempts to write this host's record."""
 
@@ -148,7 +149,7 @@ class MeshSettings:
 
     @property
     def file(self) -> Path:
-        return self.state_dir / "mesh"
+        return self.state_dir / FILE
 
     @property
     def stage_file(self) -> Path:

@@ -100,7 +100,8 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     boulder, va/http.go, newHTTPValidationTarget; pebble, va/va.go, fetchHTTP.
     """
     living = not_lost(await screened.live_hosts(store))
-    lost = (each for each in hosts if each not in living)
+    held = (await store.snapshot(keys.HELD)).items  # Such a host serves, but does not report.
+    lost = (each for each in hosts if each not in living and keys.held(each) not in held)
     return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (faults.PROXY_LOST(),)) for each in lost]
 
 

@@ -40,7 +40,8 @@ async def container_ports(store: Reader, project: str) -> list[Port]:
 
 async def down_hosts(store: Reader) -> set[str]:
     """Return the hosts whose containers don't run, though the store still has their ports."""
-    return {state.host.name for state in await host_states(store) if state.is_down}
+    down = {state.host.name for state in await host_states(store) if state.is_down}
+    return down - {key.removeprefix(keys.HELD) for key in (await store.snapshot(keys.HELD)).items}
 
 
 class PlacementReview(NamedTuple):

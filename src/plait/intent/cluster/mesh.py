@@ -3,6 +3,7 @@
 Rule 1: a host keeps its address as long as the store knows it.
 Rule 2: a host that lost its key with its disk replaces the one in the store, unless an agent of its name
 runs: that is another host.
+Rule 3: a restored store may have the key of a former machine. A join with a token replaces it.
 """
 
 from ipaddress import IPv4Address, IPv4Network, ip_address
@@ -18,7 +19,9 @@ from plait.store.kinds import records_of
 from plait.store.reads import read_object, readable
 
 
-async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshHost:
+async def join_mesh(
+    store: Store, here: MeshHost, network: IPv4Network, *, has_token: bool = False
+) -> MeshHost:
     """Write a host's part in the mesh, and return it with the address that it has.
 
     The address is the one in the store; of a new host `here.address`, if that is free, else the lowest free
@@ -27,7 +30,7 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
 
     async def make(failed: Failed) -> Plan[MeshHost]:
         known, unchanged = await read_object(store, MeshHost, keys.mesh_host(here.name))
-        if known is not None and known.public_key != here.public_key and known.identity != here.identity:
+        if is_another_machine(known, here) and not has_token:
             await _refuse_rival(store, here.name)
         if known is not None and ip_address(known.address) in network:
             wanted = replace(here, address=known.address)
@@ -42,17 +45,22 @@ async def join_mesh(store: Store, here: MeshHost, network: IPv4Network) -> MeshH
     return await carry_out(store, make, f"the part of host {here.name!r} in the mesh")
 
 
+def is_another_machine(known: MeshHost | None, here: MeshHost) -> bool:
+    return known is not None and known.public_key != here.public_key and known.identity != here.identity
+
+
 async def leave_mesh(store: Store, host: str) -> None:
     """Remove a host's part in the mesh, if it has one: other hosts then drop its packets. Raises Stale."""
     await remove_object(store, MeshHost, keys.mesh_host(host), f"the part of host {host!r} in the mesh")
 
 
 async def _refuse_rival(store: Reader, host: str) -> None:
-    """Only a running agent has a health record."""
+    """Only a running agent has a health record. It may be the caller's own (rule 3)."""
     if (await store.get([keys.health(host)])).items:
         raise Taken(
-            f"another agent runs as {host!r}, with another WireGuard key",
-            "give every agent a name of its own (option host)",
+            f"another agent runs as {host!r}, or the store has a former machine's WireGuard key",
+            "if this machine replaces that one, run 'plait cluster join TOKEN' on it; if both run, give "
+            "every agent a name of its own (option host)",
         )
 
 

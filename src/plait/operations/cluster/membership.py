@@ -62,6 +62,9 @@ async def members(listed: Listing) -> Result[list[AdmittedRow]]:
         else:
             hosts = [each for each, _ in await read_hosts(intent.store, [each.host for each in members])]
         alive = {each.host.name for each in hosts if each.alive}
+        if members and listed.context.agent_view is None and listed.context.store_url.startswith("etcds:"):
+            for problem in await intent.store.problems():  # A manager's agent may outlive its etcd.
+                listed.context.warn(str(problem))
         weak = await _weak_etcd(intent.store)
         return [_row(each, alive, weak) for each in members]
 

@@ -229,7 +229,11 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
     return {
         "well": seen.is_well,
         "problems": [row_of(each) for each in seen.verdict],
-        "store": {"url": url, "reachable": context.agent_view is None, "problems": list(seen.problems)},
+        "store": {
+            "url": url,
+            "reachable": context.agent_view is None,
+            "problems": list(map(str, seen.problems)),
+        },
         "hosts": [_row(host) for host in seen.hosts],
         "floating": seen.floating,
         "published": seen.published,
@@ -273,7 +277,7 @@ def _findings(seen: Overview) -> Iterator[str]:
     yield from _backups(seen)
     yield from _pairs(seen)
     ports, up = sum(host.ports for host in seen.hosts), sum(host.up for host in seen.hosts)
-    alive = sum(host.state.alive for host in seen.hosts)
+    alive = sum(host.state.alive or host.held is not None for host in seen.hosts)
     verdict = "all is well" if seen.is_well else "degraded"
     yield (
         f"{verdict}: {alive} of {len(seen.hosts)} hosts alive, {up} of {ports} ports up{_unknown(seen)}"
@@ -305,7 +309,8 @@ def _accepted(seen: Overview) -> Iterator[str]:
 def _backups(seen: Overview) -> Iterator[str]:
     """Warn of a state that one disk could lose. The verdict stays well, because all objects are in force."""
     if seen.copies and any(host.held and not host.held.is_by_seal for host in seen.hosts):
-        yield "to keep the changes that this store lacks, run 'plait cluster recover' on a held host instead"
+        where = seen.hosts[0].newest_copy or "the host with the newest standby copy"
+        yield f"to keep the changes that this store lacks, run 'plait cluster recover' on {where}"
     elif len(seen.copies) == 1:
         yield (
             f"warning: only {seen.copies[0]} has the cluster's current state: run a second host, or copy "

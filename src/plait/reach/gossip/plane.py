@@ -172,6 +172,19 @@ class GossipReach:
         node = self.gossip.node
         return set() if node is None else node.know.cards.logs.keys() - node.know.cards.dead
 
+    def share(self, key: str, record: bytes) -> None:
+        """Put a record on this host's card, which all members receive."""
+        if record != self._card.get(key, b""):
+            self._describe(key, record)
+
+    def shared(self, key: str) -> dict[str, bytes]:
+        """Return that record of each host whose agent answers, including this one; b"" if it has none."""
+        records = {}
+        if (node := self.gossip.node) is not None:
+            for host in node.know.cards.logs.keys() & node.know.members.awake.keys():
+                records[host] = node.know.cards.logs[host].get(key) or b""
+        return records | {self.host: self._card.get(key) or b""}
+
     async def run(self) -> None:
         """Run for ever. An address that is not there yet is tried again."""
         try:

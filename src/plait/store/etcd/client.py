@@ -248,10 +248,11 @@ class EtcdClient:
 
     def members(self, *, timeout_s: float) -> list["EtcdClient"]:
         """A client for each endpoint alone."""
-        return [
-            EtcdClient([address], tls=self._tls, login=self._login, timeout_s=timeout_s)
-            for address in self.addresses
-        ]
+        return [self.at(address, timeout_s=timeout_s) for address in self.addresses]
+
+    def at(self, address: str, *, timeout_s: float) -> "EtcdClient":
+        """A client with the same credentials for one endpoint."""
+        return EtcdClient([address], tls=self._tls, login=self._login, timeout_s=timeout_s)
 
     async def ask(self, method: Method[Q, A], question: Q) -> A:
         """Return the answer to a request that may be repeated: a read, or an idempotent write.

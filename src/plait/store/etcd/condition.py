@@ -6,11 +6,13 @@ again. Only defragmentation makes the file smaller, and it blocks the member: so
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
 import msgspec
 
+from plait.model.messages import Message
 from plait.store.api import StoreError, StoreUnavailable
 from plait.store.etcd.client import ALARM, MEMBERS, STATUS, EtcdClient
 from plait.store.etcd.errors import FULL, ON_MANAGERS
@@ -67,20 +69,47 @@ class EtcdCondition:
         self._client = client
         self._quotas: dict[str, int] = {}
 
-    async def problems(self) -> tuple[str, ...]:
-        """Return one line for each problem, with the remedy. Raises StoreUnavailable."""
-        members = self._client.members(timeout_s=TIMEOUT_S)
-        found = await asyncio.gather(*map(self._problem, members))
-        return (*await self._alarms(), *filter(None, found), *await self._never_started())
+    async def problems(self, *, has_managers: bool) -> tuple[str, ...]:
+        """Return one line for each problem, with the remedy. Raises StoreUnavailable.
 
-    async def _never_started(self) -> list[str]:
-        """Return a problem for each member that was announced, and has no name because it has not started."""
+        `has_managers`: it is the etcd of a `plait cluster`, whose URL may lack a new manager.
+        """
         answer = await self._client.ask_unless(_ANY_REFUSAL, MEMBERS, pb.MemberListRequest())
+        members = list(answer.members) if answer else []
+        voters = [member for member in members if member.clientURLs and not member.isLearner]
+        if has_managers and voters:
+            found = await asyncio.gather(*map(self._problem_of_manager, voters))
+        else:
+            found = await asyncio.gather(*map(self._problem_of_endpoint, self._client.addresses))
+        return (*await self._alarms(), *filter(None, found), *self._never_started(members))
+
+    async def _problem_of_manager(self, member: pb.Member) -> str | None:
+        addresses = [urlsplit(url).netloc for url in member.clientURLs]
+        addresses = [address for address in addresses if address in self._client.addresses] or addresses
+        for address in addresses:
+            with suppress(StoreUnavailable):
+                return await self._problem(address)
+        # The URL is right, because others answer. A member that has lost entries of its log panics for ever.
+        return Message(
+            f"etcd can't be reached ({addresses[0]}, the manager {member.name})",
+            "start that host, or run 'plait doctor' there; if it was restored from a snapshot, run 'plait "
+            "cluster demote' there, and then 'plait cluster promote TOKEN' with another manager's 'plait "
+            "cluster token --manager'",
+        )
+
+    async def _problem_of_endpoint(self, address: str) -> str | None:
+        try:
+            return await self._problem(address)
+        except StoreUnavailable as error:
+            return str(error)
+
+    def _never_started(self, members: Sequence[pb.Member]) -> list[str]:
+        """Return a problem for each member that was announced, and has no name because it has not started."""
         return [
             f"etcd member {each.ID:x} at {each.peerURLs[0]} has never started, and blocks new members: "
             "start it, or remove it "
             f"(on a manager: `plait cluster demote {urlsplit(each.peerURLs[0]).hostname}`)"
-            for each in (answer.members if answer else ())
+            for each in members
             if not each.name
         ]
 
@@ -98,12 +127,12 @@ class EtcdCondition:
                     return True
         return False
 
-    async def _problem(self, member: EtcdClient) -> str | None:
-        (address,) = member.addresses
+    async def _problem(self, address: str) -> str | None:
+        """Raises StoreUnavailable."""
         try:
-            problem = (await self.database(member)).problem
-        except StoreUnavailable as error:
-            return str(error)
+            problem = (await self.database(self._client.at(address, timeout_s=TIMEOUT_S))).problem
+        except StoreUnavailable:
+            raise
         except StoreError:
             # Only administrators may ask this server.
             return None

@@ -42,6 +42,7 @@ from plait.store.etcd.pb import etcd_pb2 as pb
 from plait.store.etcd.quiet_grpc import grpc
 from plait.store.etcd.reading import EtcdReading, is_compacted, item, range_of, text
 from plait.store.etcd.watch import BUFFER_BYTES, PATIENCE_S, EtcdWatches
+from plait.store.keys import SETTINGS
 from plait.store.limits import check_commit, check_get, check_ttl
 from plait.store.open import options_of, split_url
 from plait.store.url import address_of, password_of
@@ -173,7 +174,7 @@ class EtcdStore(Driver):
             await self._client.ask(REVOKE, pb.LeaseRevokeRequest(ID=lease))
 
     async def problems(self) -> tuple[str, ...]:
-        return await self._condition.problems()
+        return await self._condition.problems(has_managers=bool((await self.get([SETTINGS])).items))
 
     async def compact(self, revision: Revision) -> None:
         """Make etcd compact the history before `revision`."""

@@ -31,6 +31,7 @@ from plait.cluster.files import Files
 from plait.cluster.machine.addresses import Addresses
 from plait.cluster.pki import certificates
 from plait.cluster.recovery import following, recovery_plan, returning, standby
+from plait.cluster.recovery.evidence import Evidence
 from plait.cluster.recovery.history import history_of
 from plait.cluster.recovery.recovery_plan import Plan
 from plait.cluster.recovery.standby import Copies, Copy
@@ -100,7 +101,7 @@ class Manager:
         match question:
             case AskAuthorities():
                 return Authorities(bundle, time.time(), self.term, self.host)
-            case AskForHistory():
+            case AskForHistory(secret="secret"):
                 return history_of(standby.copy_of(await self.store.snapshot(keys.ROOT)))
             case AskToRenew() if self.knows_certificates:
                 return Admitted("", bundle, voters, "off")
@@ -146,7 +147,8 @@ class Machine:
         self.etcd_data = folder / "etcd/data"
         self.managers: dict[str, Manager] = {}
         self.on_command: Callable[[tuple[str, ...]], None] = lambda command: None
-        self.host = ""
+        self.host, self.gossip = "", Evidence()
+        patch.setattr(recovery_plan, "DOUBT_S", 0)
         patch.setattr(programs, "run", self._run_program)
         patch.setattr(services, "_DROP_INS", folder / "units")
         patch.setattr(shutil, "chown", lambda file, user: None)
@@ -194,7 +196,11 @@ class Machine:
             is_forced=is_forced,
             is_own_copy=is_own_copy,
             replaced=None,
+            ask_gossip=self._ask_gossip,
         )
+
+    async def _ask_gossip(self) -> Evidence:
+        return self.gossip
 
     @property
     def follows(self) -> tuple[Recovery, list[str]]:

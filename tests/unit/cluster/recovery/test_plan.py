@@ -14,11 +14,17 @@ from tests.unit.cluster.recovery.scene import (
 )
 
 from plait.cluster.recovery import standby
+from plait.cluster.recovery.evidence import Evidence
 from plait.cluster.recovery.recovery_plan import choose_copy, members
+from plait.cluster.recovery.standby_keeper import Keeper
 from plait.cluster.services import MachineError
+from plait.diagnose.status import overview
+from plait.intent import Intent
 from plait.model.codec import encode
+from plait.model.copy_age import CopyAge
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
+from plait.store.identity import HeldHost, StoreIdentity
 from plait.store.memory import MemoryStore
 
 
@@ -146,3 +152,67 @@ async def test_a_recovered_store_is_not_outdated_beside_a_copy_that_it_need_not_
     machine.sees(Manager("m2", store=await store_of(replace(RECOVERED, **origin))))
     with pytest.raises(MachineError, match="needs no recovery"):
         await machine.decide()
+
+
+async def test_a_manager_that_gossip_hears_is_removed_only_by_force(machine):
+    await machine.become("h3")
+    machine.gossip = Evidence(frozenset({"h3", "h4", "m2"}))
+    with pytest.raises(MachineError, match=r"m2 is alive by gossip.* 7950, 7954 and 7955"):
+        await machine.decide()
+    assert (await machine.decide(is_forced=True)).dead == ("m1", "m2")
+
+
+async def test_an_older_copy_needs_force_while_gossip_hears_a_newer_one(machine):
+    await machine.become("m1")
+    own = machine.copies.read_current().age
+    later = replace(own, revision=own.revision + 1)
+    newer, older = replace(later, policy="other"), replace(own, revision=0, policy="other")
+    for harmless in ({"h3": later}, {"h3": older}, {"h4": newer}):  # h4 is confined.
+        machine.gossip = Evidence(ages=harmless)
+        await machine.decide()
+    machine.gossip = Evidence(ages={"h3": newer})
+    with pytest.raises(MachineError, match=r"h3 has a newer copy.*--from"):
+        await machine.decide()
+    await machine.decide(is_forced=True)
+    await machine.decide(is_own_copy=False)
+
+
+async def hold(store: MemoryStore, **ages: CopyAge | None) -> None:
+    """Write the records by which hosts refuse a restored store."""
+    held = [
+        Put(keys.held(host), encode(HeldHost(host=host, reason="", copy=age))) for host, age in ages.items()
+    ]
+    renamed = Put(keys.STORE_IDENTITY, encode(StoreIdentity(id="renamed", restored="first")))
+    await store.commit([], [renamed, *held])
+
+
+async def test_a_manager_from_a_snapshot_leaves_the_recovery_to_the_host_that_status_names(machine):
+    store = await machine.become("m1")
+    copy = machine.copies.read_current()
+    lost = CopyAge(is_ahead=True, revision=1, policy="other")  # The restored store has passed this revision.
+    own = await standby.age_beside(store, copy.origin, copy.age)
+    await hold(store, m1=own, h3=lost, h4=replace(lost, revision=99))
+    machine.sees(Manager("m1", store=store))
+    with pytest.raises(MachineError, match="h3 has a newer copy than this host: run this command there"):
+        await machine.decide()
+    await Intent(store).applications.place("shop", "db", ["h3"])
+    remedies = {problem.name: problem.remedy for problem in (await overview(store)).verdict}
+    assert remedies["m1"].startswith("run 'plait cluster recover' on h3")
+    assert "shop" not in remedies
+
+
+async def test_a_manager_that_was_restored_at_another_address_is_not_deleted(machine):
+    await machine.become("h3")
+    await hold(restored := await store_of(FIRST_TERM), m2=CopyAge(revision=99, policy="other"))
+    machine.sees(Manager("m1", store=restored))
+    assert (await machine.decide()).dead == ()
+
+
+async def test_a_copy_that_is_written_again_is_no_newer_than_a_file_with_a_later_change(machine, tmp_path):
+    restored, original = await machine.become("m1"), await store_of(FIRST_TERM)
+    await original.commit([], [Delete(keys.admitted("h4"))])
+    await Keeper(original, "h3", other := standby.Copies(tmp_path / "h3")).write_copy()
+    keeper = Keeper(restored, "m1", machine.copies)
+    await keeper.protect_former()
+    await keeper.write_copy()
+    assert keys.admitted("h4") not in choose_copy(machine.files, machine.copies, other.current).membership

@@ -2,6 +2,8 @@
 
 import dataclasses
 import time
+from base64 import b64encode
+from ipaddress import IPv4Network
 
 import pytest
 from tests.unit.cluster.recovery.scene import (
@@ -20,9 +22,11 @@ from plait.cluster.admission.join_protocol import NoAnswer, NotAdmitted
 from plait.cluster.pki import certificates
 from plait.cluster.recovery import returning
 from plait.cluster.recovery.history import fork_records, forks_after
-from plait.intent import Intent
+from plait.intent import Intent, Taken
 from plait.intent.cluster.docker import docker_networks, write_docker
+from plait.intent.cluster.mesh import join_mesh
 from plait.model.docker import DockerNetwork
+from plait.model.mesh import MeshHost
 from plait.store import keys
 from plait.store.api import Put, StoreUnavailable
 from plait.store.memory import MemoryStore
@@ -161,3 +165,27 @@ async def test_a_preview_without_a_copy_does_not_claim_that_nothing_is_lost(mach
     assert await join(machine, manager, returning.preview) == ["would lose no policy"]
     machine.copies.current.unlink()
     assert "has no standby copy" in (await join(machine, manager, returning.preview))[0]
+
+
+async def test_only_a_valid_token_replaces_the_mesh_key_of_a_former_machine(machine):
+    store, network = await machine.become("h3"), IPv4Network("10.9.0.0/24")
+    machine.sees(manager := Manager("m1", store=store))
+    former, own = (
+        MeshHost(
+            name="h3",
+            address="10.9.0.1",
+            public_key=b64encode(32 * key).decode(),
+            endpoints=("192.0.2.3:7953",),
+        )
+        for key in (b"a", b"b")
+    )
+    await join_mesh(store, former, network)
+    await store.commit([], [Put(keys.health("h3"), b"{}")])
+    with pytest.raises(NotAdmitted):
+        await returning.repair_identity(
+            machine.files, dataclasses.replace(manager.token, secret="old"), own, network, print
+        )
+    with pytest.raises(Taken, match="plait cluster join TOKEN"):
+        await join_mesh(store, own, network)
+    await returning.repair_identity(machine.files, manager.token, own, network, print)
+    assert await join_mesh(store, own, network) == own
