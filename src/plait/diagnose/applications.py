@@ -16,9 +16,12 @@ from plait.model.applications import (
 from plait.model.entities import Health, Port, Problem
 from plait.model.faults import Fault
 from plait.model.policy import Group
+from plait.model.service_data import GUIDE, ServiceData
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
+
+_RESTORE_FIRST = f"; a new machine needs the data first ({GUIDE})"
 
 
 async def application_problems(
@@ -96,7 +99,11 @@ def _faults(
     stopped = []
     for name, own in running_ports(application, ports).items():
         service = application.service_named(name) or ApplicationService(name=name)
-        if (
+        data = ServiceData(application, name)
+        if data.is_left_behind and (service.hosts or (not own and service.mode is not Mode.OPTIONAL)):
+            hosts, former = ", ".join(service.hosts) or "no host", " ".join(data.hosts)
+            yield fault_kinds.DATA_LEFT_BEHIND(service=name, hosts=hosts, former=former, **named)
+        elif (
             service.hosts
             and service.mode is Mode.SERVER
             and not own
@@ -109,9 +116,16 @@ def _faults(
                 where = f"on {', '.join(runs_on)}" if runs_on else "nowhere"
                 yield fault_kinds.SERVICE_UNPLACED(service=name, where=where, **named)
     if stopped and not explained and not any(running_ports(application, ports).values()):
-        yield fault_kinds.APPLICATION_DOWN(hosts=", ".join(sorted(application.hosts)), **named)
+        # Deleting the application would end the guard of its data.
+        details = f", or run 'plait application delete {application.name}{application.project_option}'"
+        if application.data_copies:
+            details = _RESTORE_FIRST
+        yield fault_kinds.APPLICATION_DOWN(hosts=", ".join(sorted(application.hosts)), details=details)
     else:
         for service in stopped:
-            yield fault_kinds.SERVICE_STOPPED(service=service.name, hosts=", ".join(service.hosts))
+            details = _RESTORE_FIRST if ServiceData(application, service.name).current else ""
+            yield fault_kinds.SERVICE_STOPPED(
+                service=service.name, hosts=", ".join(service.hosts), details=details
+            )
     for name in open_services(application, ports, groups):
         yield fault_kinds.SERVICE_OPEN(service=name, **named)

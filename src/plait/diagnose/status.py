@@ -167,8 +167,8 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
             if not state.alive:
                 yield fault_kinds.SWITCH_NOT_SET_UP()
             remedies = dict(state.health.remedies)
-            code = fault_kinds.SERVICE_MISPLACED.code
-            misplaced = [detail for detail in state.health.details if detail.code == code]
+            codes = fault_kinds.SERVICE_MISPLACED.code, fault_kinds.SERVICE_SUPERSEDED.code
+            misplaced = [detail for detail in state.health.details if detail.code in codes]
             for name, text in state.health.components:
                 if text != "ok":
                     yield from components.faults_of(name, text, remedies.get(name), misplaced)

@@ -7,16 +7,18 @@ from plait.intent import Intent
 from plait.intent.cluster.applications import container_ports, down_hosts
 from plait.model.applications import Application, ApplicationService, hosts_of, running_ports
 from plait.model.entities import Port
+from plait.model.service_data import ServiceData
 
 
 class PlacementRow(TypedDict):
-    """A service with the hosts that it belongs to and runs on, and its containers as NAME@HOST."""
+    """A service with the hosts that it belongs to, runs on and has data on, and its containers as NAME@HOST."""
 
     service: str
     mode: str
     belongs_to: list[str]
     runs_on: list[str]
     containers: list[str]
+    data_on: list[str]
 
 
 class ApplicationRow(TypedDict):
@@ -39,6 +41,7 @@ def placement_rows(application: Application, ports: Iterable[Port]) -> list[Plac
             "belongs_to": list(service.hosts),
             "runs_on": hosts_of(own),
             "containers": sorted({f"{port.shown_name}@{port.host}" for port in own}),
+            "data_on": ServiceData(application, name).hosts,
         }
         for name, own in running_ports(application, ports).items()
         for service in [application.service_named(name) or ApplicationService(name=name)]

@@ -5,7 +5,7 @@ Plait starts no container by this record. Compose deploys, and a host refuses th
 
 from collections.abc import Collection, Iterable
 from enum import StrEnum
-from typing import ClassVar, Self
+from typing import ClassVar, NamedTuple, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -61,8 +61,39 @@ class ApplicationService(msgspec.Struct, frozen=True, kw_only=True, gc=False, om
         return bool(self.hosts) and host not in self.hosts
 
 
+class Machine(NamedTuple):
+    """A host with one installation of Docker. A reinstalled host keeps its name, but gets another `id`."""
+
+    host: str
+    id: str
+
+
+class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """The data of a service on one machine, at these `paths` of its containers (`service_data.py`).
+
+    `taken_at`: when it has replaced another copy, in seconds since 1970, and later than all earlier ones.
+    """
+
+    service: str
+    host: str
+    machine_id: str
+    paths: tuple[str, ...] = ()
+    taken_at: int = 0
+    is_outdated: bool = False
+
+    def __post_init__(self) -> None:
+        checks.name(self.host, "host")
+
+    @property
+    def machine(self) -> Machine:
+        return Machine(self.host, self.machine_id)
+
+
 class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
-    """`name` is that of the Compose project. A move places new services on the `default_hosts`."""
+    """`name` is that of the Compose project. A move places new services on the `default_hosts`.
+
+    `data_copies` are no field of their services, because an earlier version would drop that.
+    """
 
     kind: ClassVar[str] = "application"
 
@@ -71,6 +102,7 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     project: str = DEFAULT_PROJECT
     services: tuple[ApplicationService, ...] = ()
     default_hosts: tuple[str, ...] = ()
+    data_copies: tuple[DataCopy, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "application id")
@@ -113,7 +145,8 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     def with_services(self, services: Iterable[ApplicationService]) -> Self:
         """Return it with exactly these services. Of two with one name, the later counts."""
         by_name = {service.name: service for service in services}
-        return replace(self, services=tuple(by_name[name] for name in sorted(by_name)))
+        copies = tuple(copy for copy in self.data_copies if copy.service in by_name)
+        return replace(self, services=tuple(by_name[name] for name in sorted(by_name)), data_copies=copies)
 
     def with_host(self, host: str, services: Collection[str], *, is_default: bool = False) -> Self:
         """Return it with exactly these of its services on a host. Other hosts keep theirs."""

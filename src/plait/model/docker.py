@@ -159,3 +159,10 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.project, "project")
         if not _ID.match(self.id):
             raise Invalid(f"{self.id!r} is not the id of a Docker network", "it has 64 hex digits")
+
+
+MACHINE_NETWORK = "none"
+"""Docker creates this network once, beside its volumes. So its random id identifies that disk.
+
+Source: moby, daemon/daemon_unix.go, `configureNetworking`.
+"""

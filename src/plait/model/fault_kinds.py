@@ -599,13 +599,13 @@ PUBLISHED_CLOSED = FaultKind(
 APPLICATION_DOWN = _warning(
     "application-down",
     "none of its services runs",
-    "deploy it on {hosts}, or run 'plait application delete {application}{options}'",
+    "deploy it on {hosts}{details}",
     explained_by=HOST_FAILURES,
 )
 SERVICE_STOPPED = FaultKind(
     "application-service-stopped",
     "service {service!r} runs nowhere",
-    "deploy it on {hosts}, or see 'docker compose logs {service}' there",
+    "deploy it on {hosts}, or see 'docker compose logs {service}' there{details}",
     explained_by=HOST_FAILURES,
     subject="{service}",
 )
@@ -643,6 +643,20 @@ SERVICE_MISPLACED = FaultKind(
     "application-service-misplaced",
     "service {workload} belongs to {hosts}, and its container {container!r} {state}",
     "run 'plait docker move' in the project's folder, which removes the container and keeps its volumes",
+    subject="{workload}",
+)
+DATA_LEFT_BEHIND = FaultKind(
+    "application-data-left-behind",
+    "service {service!r} belongs to {hosts}, but its data is on {former}",
+    "bring the data along as docs/how-to/replace-server.md says, or run 'plait application place "
+    "{application} {service} {former}{options}'",
+    subject="{service}",
+)
+SERVICE_SUPERSEDED = FaultKind(
+    "application-service-superseded",
+    "the data of service {workload} is on {hosts}, so its container {container!r} is cut off",
+    "save its last writes, and run 'plait docker move' in the project's folder, which keeps its volumes "
+    "(docs/how-to/replace-server.md)",
     subject="{workload}",
 )
 GROUP_IGNORED = FaultKind(

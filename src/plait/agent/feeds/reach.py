@@ -11,6 +11,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.intent import reach_of
+from plait.agent.feeds.withheld import WithheldEndpoints
 from plait.agent.part import Part
 from plait.model.entities import Endpoint, LiveHost
 from plait.model.lookups import OnDemandNetwork
@@ -58,7 +59,9 @@ class ReachFeed(Part):
         self._has_last_view = has_last_view
         self._engine = engine
         self._interest = interest
-        self._endpoints = ScreenedEndpoints(engine)
+        self._screened = ScreenedEndpoints(engine)
+        self._endpoints = WithheldEndpoints(self._screened)
+        self.withhold = self._endpoints.withhold
         self._announced: dict[str, set[str]] = {}
         self._in_sync: set[str] = set()
         self._excused: set[str] = set()
@@ -107,8 +110,8 @@ class ReachFeed(Part):
             self._complete.clear()
             self._excused.clear()
             self._remove_unfollowed()
-            self._endpoints.hosts_changed.clear()
-            self._interest.confined = self._endpoints.hosts
+            self._screened.hosts_changed.clear()
+            self._interest.confined = self._screened.hosts
             try:
                 await until_one_ends(self._collect_events(retry), self._confined_hosts_changed())
             except ReachUnavailable as error:
@@ -117,7 +120,7 @@ class ReachFeed(Part):
                 self._go_on_without()
 
     async def _confined_hosts_changed(self) -> None:
-        await self._endpoints.hosts_changed.wait()
+        await self._screened.hosts_changed.wait()
         self._apply_collected()
 
     async def _collect_events(self, retry: Retry) -> None:
@@ -221,7 +224,7 @@ class ReachFeed(Part):
             Change(Endpoint, port, None)
             for network in networks
             for port, endpoint in self._endpoints.of(network).items()
-            if not self._is_on_demand(network) or endpoint.host in self._endpoints.hosts
+            if not self._is_on_demand(network) or endpoint.host in self._screened.hosts
         )
 
     def _apply_collected(self) -> None:

@@ -15,6 +15,7 @@ from plait.intent.commit import spares
 from plait.intent.lookup.names import network_of_port, record_key
 from plait.intent.lookup.uses import Use
 from plait.model import addresses, checks
+from plait.model.applications import Application
 from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Host, Network, Port, ProjectObject, Subnet
@@ -52,6 +53,7 @@ _CHECKS: dict[type[Entity], Check] = {
     HostSnatAddresses: own_objects.check_snat,
     Host: own_objects.check_inventory,
     MeshHost: own_objects.check_mesh,
+    Application: shared_objects.check_application,
     Service: shared_objects.check_service,
     Backend: shared_objects.check_backend,
     BackendHealth: shared_objects.check_health,

@@ -12,9 +12,11 @@ from plait.cluster.confinement.commit import Commit
 from plait.cluster.confinement.rights import decoded
 from plait.intent.services import merging, service_spec
 from plait.intent.services.declarations import is_declared
+from plait.model.applications import Application
 from plait.model.entities import Network, Port
 from plait.model.external import Publication
 from plait.model.grants import is_among, published_entries
+from plait.model.service_data import ServiceData
 from plait.model.services import Backend, BackendHealth, Declaration, DeclaredPublication, Service
 from plait.store import keys, relations
 
@@ -169,3 +171,20 @@ async def check_publication(commit: Commit, before: Publication | None, after: P
 async def _is_wanted(commit: Commit, at: Publication) -> bool:
     wanted = merging.merged(await _backends(commit, at.service or "")).publications
     return DeclaredPublication(at.network, at.protocol, at.public_number, at.target_port, at.listen) in wanted
+
+
+async def check_application(commit: Commit, before: Application | None, after: Application | None) -> None:
+    """A host records only its own data, of its own services. That outdates no copy of another placed host."""
+    action = f"{'change' if before else 'create'} application {getattr(before or after, 'name', '')!r}"
+    if before is None or after is None or replace(after, data_copies=before.data_copies) != before:
+        raise commit.refusal(action)
+    places = [(copy.service, copy.host) for copy in after.data_copies]
+    commit.require(places == sorted(set(places)), action)
+    for copy in set(before.data_copies) ^ set(after.data_copies):
+        hosts = ServiceData(before, copy.service).service.hosts
+        commit.require(commit.host in hosts, action)
+        if copy.host != commit.host and copy in after.data_copies:
+            commit.require(replace(copy, is_outdated=False) in before.data_copies, action)
+        elif copy.host != commit.host and not copy.is_outdated:
+            is_kept = replace(copy, is_outdated=True) in after.data_copies
+            commit.require(is_kept and copy.host not in hosts, action)

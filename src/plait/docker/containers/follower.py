@@ -42,7 +42,7 @@ from plait.frontends.engines.labels import is_ours
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
-from plait.model.docker import MovedProject
+from plait.model.docker import MACHINE_NETWORK, MovedProject
 from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
@@ -109,8 +109,8 @@ class ContainerFollower:
             gateway.on_doubt = self._inspect_later
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
-        self.guard = PlacementGuard(site, self._engine, self._queue)
-        self.guard.on_change = self._judge_again
+        self.guard = PlacementGuard(site, self._engine, self._queue, endpoints)
+        self.guard.on_change = self.guard.data.on_change = self._judge_again
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""
         self._started: set[str] = set()
@@ -154,7 +154,7 @@ class ContainerFollower:
         return self._started - members
 
     def _judge_again(self) -> None:
-        for id in self._running:
+        for id in {*self._running, *self._health.ids}:
             self._inspect_later(id)
         self._queue.repeat_reported()
 
@@ -262,6 +262,7 @@ class ContainerFollower:
     async def _inspect_all(self) -> None:
         search = await self._leftovers.existing()
         self._networks.know(await self._engine.networks())
+        self.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
         listed = await self._engine.containers()
         self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
@@ -342,7 +343,9 @@ class ContainerFollower:
                 problems += refusal
                 # Without a replica, the rest fails until the store is back.
                 self._queue.report(id, self._inspect, problems)
-            problems += await self._apply(id, container, began_at)
+            further = await self._apply(id, container, began_at)
+            if id not in self.guard.cut_off:  # They would advise a restart.
+                problems += further
         except TROUBLE as error:
             if self._starting.has_started:
                 self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])

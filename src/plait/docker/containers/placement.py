@@ -5,6 +5,8 @@ Rule 2: the driver refuses the start. A container that it could not judge, becau
 did not ask, is stopped at its inspection.
 Rule 3: a changed record stops no container that runs already, because the record may be an old backup's.
 Rule 4: `docker compose run` works on every host.
+Rule 5: a service does not start without its data (`data.py`). A superseded container loses its ports, and so
+its names, backends, published ports and connections. It is stopped only if it can be reached without Plait.
 """
 
 import asyncio
@@ -18,6 +20,8 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.data import DataKeeper
+from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
@@ -25,8 +29,9 @@ from plait.intent.cluster.applications import container_ports
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
-from plait.model.fault_kinds import SERVICE_MISPLACED
+from plait.model.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
 from plait.model.faults import Fault
+from plait.model.service_data import GUIDE, ServiceData
 from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
@@ -47,7 +52,9 @@ class _Refusal(NamedTuple):
 class PlacementGuard:
     """Judges this host's containers. `on_change` is called when a verdict may have changed."""
 
-    def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue) -> None:
+    def __init__(
+        self, site: Site, engine: DockerEngine, queue: WorkQueue, endpoints: DockerEndpoints
+    ) -> None:
         self.on_change: Callable[[], None] = lambda: None
         self.on_records: Callable[[], None] = lambda: None
         """Is called when the result of `split_by_file` may have changed."""
@@ -60,6 +67,10 @@ class PlacementGuard:
         """By project, application and service."""
         self._stopped: dict[str, list[str]] = {}
         """The containers of rule 2 by id, with the projects of their networks."""
+        self._endpoints = endpoints
+        self.cut_off: set[str] = set()
+        """The ids of the running containers of rule 5."""
+        self.data = DataKeeper(site, queue)
         self._read_records()
         self._records.watchers.append(self._records_changed)
         for moved in self._moved.values():
@@ -79,43 +90,74 @@ class PlacementGuard:
         return {application.name: application for application in stored if application.hosts - {self._host}}
 
     async def check_start(self, docker: DockerNetwork, endpoint: str) -> None:
-        """Raise Invalid if an endpoint is that of another host's service. Raises StoreError, too."""
+        """Raise Invalid if the service of an endpoint must not start here. Raises StoreError, too."""
         await self._site.own.loaded()
-        if not any(project == docker.project for project, _, _ in self._refusals):
+        has_refusals = any(project == docker.project for project, _, _ in self._refusals)
+        if not (has_refusals or self.data.lacks_any(docker.project)):
             return
         if (starting := await self._refused_at(docker, endpoint)) is None:
             return
         await self._site.own.refresh()
-        if refusal := self._refusal(origin := ComposeOrigin.of(starting.labels), [docker.project]):
-            raise Invalid(
-                f"service {origin.project}/{origin.service} belongs to {refusal.hosts}, not to {self._host}",
+        if error := self._error(ComposeOrigin.of(starting.labels), docker.project):
+            raise error
+
+    def check_return(self, docker: DockerNetwork, workload: str) -> None:
+        """Raise Invalid for a superseded container that dockerd starts while it answers no request."""
+        application, _, service = workload.partition("/")
+        origin = ComposeOrigin(application, service)
+        if self._superseded(origin, [docker.project]) and (error := self._error(origin, docker.project)):
+            raise error
+
+    def _error(self, origin: ComposeOrigin, project: str) -> Invalid | None:
+        workload, machine = f"{origin.project}/{origin.service}", self.data.machine
+        if refusal := self._refusal(origin, [project]):
+            return Invalid(
+                f"service {workload} belongs to {refusal.hosts}, not to {self._host}",
                 "run 'plait docker move' in the project's folder, which starts only this host's services",
             )
+        data = self.data.of(origin, [project])
+        if data and data.needs_handover(machine) and not self._awaits_take_over(origin):
+            return Invalid(
+                f"the data of service {workload} is on {data.whereabouts(machine)}",
+                f"copy it here, and run 'plait docker move --add {origin.service}' ({GUIDE})",
+            )
+        return None
 
     async def follow(self, id: str, container: Container | None) -> list[Fault | str]:
-        """Return the problems of an inspected container, and stop it by rule 2. Raises as `DockerEngine`."""
+        """Return an inspected container's problems, and apply rules 2 and 5. Raises as `DockerEngine`."""
+        self.cut_off.discard(id)
         if container is None:
             self._stopped.pop(id, None)
+            self.data.forget(id)
             return []
-        origin = ComposeOrigin.of(container.labels)
+        origin = container.origin
         named = {"container": container.name, "workload": f"{origin.project}/{origin.service}"}
-        if not container.state.running:
-            refusal = self._refusal(origin, self._stopped.get(id, ()))
-            return [SERVICE_MISPLACED(state="was stopped", hosts=refusal.hosts, **named)] if refusal else []
         moved = self._moved.get(origin.project)
-        projects = [self._projects.get(joined.network_id, "") for joined in container.joined]
+        networks = container.joined if container.state.running else container.networks.values()
+        projects = [self._projects.get(joined.network_id, "") for joined in networks]
         is_on_plait = bool(projects) and all(projects)
         projects.append(moved.placed_in if moved else "")
+        self.data.note(container, projects)
+        if not container.state.running:
+            refusal = self._refusal(origin, self._stopped.get(id, ()))
+            if refusal is None or self._has_only_data(origin, projects):
+                return []
+            return [SERVICE_MISPLACED(state="was stopped", hosts=refusal.hosts, **named)]
         if moved and not moved.placed_in:
             self._queue.add(moved.project, self._take_over)
-        if self._refusal(origin, projects):
+        if self._refusal(origin, projects) or self._superseded(origin, projects):
             await self._site.own.refresh()
-        if refusal := self._refusal(origin, projects):
-            if container.state.has_started_after(refusal.since):
-                log.info("another host's service is stopped", container=container.name, hosts=refusal.hosts)
-                self._stopped[id] = projects
-                with suppress(HttpError):  # A relay passes no such request on.
-                    await self._engine.stop(id)
+        superseded = self._superseded(origin, projects)
+        if superseded is not None and not await self._cut_off(container):
+            await self._stop(container, projects)
+        refusal = self._refusal(origin, projects)
+        if refusal and container.state.has_started_after(refusal.since):
+            await self._stop(container, projects)
+        if superseded is not None:
+            return [SERVICE_SUPERSEDED(hosts=superseded.whereabouts(self.data.machine), **named)]
+        if refusal:
+            if self._has_only_data(origin, projects):
+                return []
             return [SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)]
         if moved and origin.service in moved.services and not take_over.has_override(origin):
             application = self._application(moved)
@@ -123,25 +165,59 @@ class PlacementGuard:
                 return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
         return []
 
+    async def _cut_off(self, container: Container) -> bool:
+        """Take a container's ports, and return whether it has no other path to its clients."""
+        self.cut_off.add(container.id)
+        is_isolated = bool(container.joined)
+        for joined in container.joined:
+            docker = self._records.find(DockerNetwork, keys.docker(self._host, joined.network_id))
+            if docker is None or docker.has_docker_gateway:
+                is_isolated = False
+            if (port := await self._endpoints.port(joined.endpoint_id)) is not None:
+                self._site.own.lose(port, "another machine had its service's data")
+        return is_isolated
+
+    async def _stop(self, container: Container, projects: list[str]) -> None:
+        hosts = refusal.hosts if (refusal := self._refusal(container.origin, projects)) else ""
+        log.info("another host's service is stopped", container=container.name, hosts=hosts)
+        self._stopped[container.id] = projects
+        with suppress(HttpError):  # A relay passes no such request on.
+            await self._engine.stop(container.id)
+
+    def _superseded(self, origin: ComposeOrigin, projects: Iterable[str]) -> ServiceData | None:
+        data = self.data.of(origin, projects)
+        if data and data.is_superseded(self.data.machine) and not self._awaits_take_over(origin):
+            return data
+        return None
+
+    def _has_only_data(self, origin: ComposeOrigin, projects: Iterable[str]) -> bool:
+        """Whether the service's hosts lack this one's data. The status has a remedy that keeps it."""
+        data = self.data.of(origin, projects)
+        return data is not None and data.is_left_behind and self._host in data.hosts
+
+    def _awaits_take_over(self, origin: ComposeOrigin) -> bool:
+        """Whether the application may lack this host, because `_take_over` has not run yet."""
+        moved = self._moved.get(origin.project)
+        return moved is not None and not moved.placed_in and take_over.has_override(origin)
+
     def _application(self, moved: MovedProject) -> Application | None:
         stored = self._records.find_all(Application, keys.placement.prefix())
         return next((a for a in stored if (a.project, a.name) == (moved.placed_in, moved.project)), None)
 
     def _refusal(self, origin: ComposeOrigin, projects: Iterable[str]) -> _Refusal | None:
-        moved = self._moved.get(origin.project)
-        if moved and not moved.placed_in and take_over.has_override(origin):
-            return None  # The application lacks this host until `_take_over` has run.
+        if self._awaits_take_over(origin):
+            return None
         refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
         return next(filter(None, refusals), None)
 
     async def _refused_at(self, docker: DockerNetwork, endpoint: str) -> ListedContainer | None:
-        """Return the container of an endpoint, if it is starting and belongs to other hosts."""
+        """Return the container of an endpoint, if it is starting and must not."""
         with suppress(*UNAVAILABLE):
             async with asyncio.timeout(_ANSWERS_WITHIN_S):
                 refused = {
                     listed.name: listed
                     for listed in await self._engine.stopped_containers()
-                    if self._refusal(ComposeOrigin.of(listed.labels), [docker.project])
+                    if self._error(ComposeOrigin.of(listed.labels), docker.project)
                 }
                 if refused:
                     return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))
@@ -162,6 +238,7 @@ class PlacementGuard:
                 key = application.project, application.name, service.name
                 since = before[key].since if key in before else time.time()
                 self._refusals[key] = _Refusal(", ".join(service.hosts), since)
+        self.data.read_records()
         self.on_records()
         if self._refusals != before:
             self.on_change()

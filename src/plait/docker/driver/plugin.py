@@ -312,6 +312,8 @@ class DockerPlugin(Part):
 
     async def _join(self, request: EndpointRequest) -> Reply:
         docker = await self.networks.get(request.network_id)
+        if not self._starting.has_started and (returning := self._roster.in_sandbox(request.sandbox_key)):
+            self._containers.guard.check_return(docker, returning.workload or "")
         await self._containers.guard.check_start(docker, request.endpoint_id)
         facts = self._reconciler.facts(docker.project, docker.network)
         is_gateway = await self._is_gateway(docker)

@@ -4,6 +4,7 @@ A host need not exist: an export applies before its hosts do, and a service stay
 has its data. Commands, the API and manifests get the doubts about a placement from `review`.
 """
 
+import time
 from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
@@ -18,12 +19,13 @@ from plait.intent.commit.transactions import (
     plan_creation,
     plan_deletion,
 )
-from plait.intent.errors import NotFound
+from plait.intent.errors import InUse, NotFound
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
-from plait.model.applications import Application, ApplicationService, Mode
+from plait.model.applications import Application, ApplicationService, Machine, Mode, hosts_of, running_ports
 from plait.model.entities import Network, Port
+from plait.model.service_data import GUIDE, ServiceData
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import readable
@@ -42,6 +44,21 @@ async def down_hosts(store: Reader) -> set[str]:
     """Return the hosts whose containers don't run, though the store still has their ports."""
     down = {state.host.name for state in await host_states(store) if state.is_down}
     return down - {key.removeprefix(keys.HELD) for key in (await store.snapshot(keys.HELD)).items}
+
+
+async def running_hosts(store: Reader, data: ServiceData) -> list[str]:
+    """Return the hosts that have ports of a service, alive or not."""
+    ports = await container_ports(store, data.application.project)
+    return hosts_of(running_ports(data.application, ports).get(data.name, ()))
+
+
+def refuse_running(data: ServiceData, hosts: Iterable[str]) -> None:
+    """Raise InUse if one of the live `hosts` that run a service is not among its own."""
+    if former := ", ".join(sorted({*hosts} - {*data.service.hosts})):
+        raise InUse(
+            f"service {data.name!r} still runs on {former}, with its data",
+            f"run 'docker compose stop {data.name}' there, and then copy the data ({GUIDE})",
+        )
 
 
 class PlacementReview(NamedTuple):
@@ -106,6 +123,16 @@ class Applications(NamedObjects[Application]):
             review.warnings.append(
                 f"service {service!r} can't start on {left} any more, and its volumes stay there"
             )
+        if stored and service and (data := ServiceData(stored, service)).current:
+            has, lacks = ", ".join(data.hosts), ", ".join(sorted({*hosts} - {*data.hosts}))
+            if lacks and {*hosts}.isdisjoint(data.hosts):
+                review.warnings.append(
+                    f"service {service!r} needs its data from {has} on {lacks}: see {GUIDE}"
+                )
+            elif lacks:
+                review.warnings.append(
+                    f"service {service!r} gets separate data on {lacks}, and clients reach all copies"
+                )
         return review
 
     async def place(
@@ -119,6 +146,28 @@ class Applications(NamedObjects[Application]):
             return before.with_services((*before.services, replace(placed, mode=mode or placed.mode)))
 
         return await self.change(ref, edit)
+
+    async def change_data(self, ref: str, service: str, edit: Callable[[ServiceData], ServiceData]) -> None:
+        """Change the record of the machines that have a service's data. Raises NotFound."""
+
+        async def make(failed: Failed) -> Plan[Application]:
+            before, revision = await self.find(ref)
+            return plan_change(before, edit(ServiceData(before, service)).application, revision)
+
+        await carry_out(self.store, make, f"application {ref!r}")
+
+    async def hand_over(self, ref: str, service: str, machine: Machine) -> None:
+        """Record that a machine has a service's data from now on. Raises NotFound, InUse."""
+        hosts = await running_hosts(self.store, ServiceData(await self.get(ref), service))
+        alive = {*hosts} - await down_hosts(self.store)
+
+        def edit(data: ServiceData) -> ServiceData:
+            if machine.host not in data.service.hosts:
+                raise InUse(f"service {service!r} does not belong to {machine.host}", "place it there first")
+            refuse_running(data, alive)
+            return data.handed_to(machine, time.time())
+
+        await self.change_data(ref, service, edit)
 
     async def forget(self, ref: str, service: str) -> Application:
         """Remove a service. Raises NotFound."""

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.model.docker import INTERFACE_NAME
+from plait.model.service_data import is_data
 from plait.net.docker.objects import EngineObject
 
 _GUEST = "container:"
@@ -133,6 +134,9 @@ class Mount(EngineObject, frozen=True, kw_only=True):
 
     name: str = ""
     source: str = ""
+    destination: str = ""
+    type: str = ""
+    is_writable: bool = msgspec.field(name="RW", default=False)
 
 
 class _RestartPolicy(EngineObject, frozen=True, kw_only=True):
@@ -197,6 +201,12 @@ class Container(EngineObject, frozen=True, kw_only=True):
     @property
     def has_failed_start(self) -> bool:
         return not self.state.running and bool(self.state.error)
+
+    @property
+    def data_paths(self) -> list[str]:
+        """The paths of its writable volumes and bind mounts."""
+        writable = (mount for mount in self.mounts or () if mount.is_writable)
+        return [mount.destination for mount in writable if is_data(mount.type, mount.source)]
 
     @property
     def has_anonymous_volumes(self) -> bool:

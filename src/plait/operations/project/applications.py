@@ -10,7 +10,9 @@ from plait.operations.operation import Context, Operations, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Columns, Result, Row, Table
 
-_SERVICES = Columns(("service", "mode", "belongs_to", "runs_on", "containers"), spare=("containers",))
+_SERVICES = Columns(
+    ("service", "mode", "belongs_to", "runs_on", "containers"), spare=("containers",), wide=("data_on",)
+)
 
 
 def _in_short(row: ApplicationRow) -> Row:
@@ -58,7 +60,8 @@ async def place(
 ) -> Result[ApplicationRow]:
     """Set the hosts of a service, which may be new.
 
-    No container starts or stops. Each host follows at its next 'plait docker move'. Volumes do not move.
+    No container starts or stops. Each host follows at its next 'plait docker move'. Volumes do not move:
+    a service with data starts on a new host only after you have copied that.
     """
     applications = context.intent.applications
     before = await applications.get(application)
@@ -75,11 +78,11 @@ async def place(
 @APPLICATIONS.argument
 @click.argument("service")
 async def forget(context: Context, application: str, service: str) -> Result[ApplicationRow]:
-    """Remove a service from an application. Its containers run on."""
+    """Remove a service from an application, with the record of where its data is. Its containers run on."""
     return await APPLICATIONS.named(context, await context.intent.applications.forget(application, service))
 
 
 APPLICATIONS.plain_delete(
-    "Delete applications. Their containers run on, and may start on any host.",
+    "Delete applications. Their containers run on, and may start on any host, also without their data.",
     "plait application delete shop",
 )

@@ -1,0 +1,155 @@
+"""This host's part in the rules of `model/service_data.py`.
+
+It records the data of its containers in their applications, and keeps other hosts' superseded containers out
+of its view. `placement.py` applies the verdicts to its own containers.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from plait.agent.frontend import Site
+from plait.frontends.engines.work_queue import WorkQueue
+from plait.intent import Intent, IntentError
+from plait.intent.cluster.applications import running_hosts
+from plait.model.applications import Application, DataCopy, Machine
+from plait.model.entities import Endpoint, Network
+from plait.model.service_data import ServiceData
+from plait.net.docker.containers import ComposeOrigin, Container
+from plait.store import keys
+
+MACHINE, HANDOVERS = "machine", "handover"
+"""Topics of notes."""
+
+
+class DataKeeper:
+    """The data of the services in the replica. A service's key is APPLICATION-ID/SERVICE."""
+
+    def __init__(self, site: Site, queue: WorkQueue) -> None:
+        self._site, self._queue, self._records = site, queue, site.own.records
+        self.machine = Machine(site.config.host, self._records.notes(MACHINE, str).get("id", ""))
+        self._stored: dict[str, ServiceData] = {}
+        self._known: dict[str, ServiceData] = {}
+        """The services with data, including the handovers that only this host remembers."""
+        self._keys: dict[tuple[str, str, str], str] = {}
+        """By project, application and service."""
+        self._containers: dict[str, dict[str, Container]] = {}
+        """By key and id, the last inspections of the containers that have run."""
+        self.on_change: Callable[[], None] = lambda: None
+
+    def note_machine(self, id: str) -> None:
+        self.machine = self.machine._replace(id=id)
+        self._records.note(MACHINE, "id", id or None)
+        self.read_records()
+
+    def read_records(self) -> None:
+        """Take over the replica's applications."""
+        before = self._stored.keys(), self._known
+        self._stored, self._known, self._keys = {}, {}, {}
+        handovers = self._records.notes(HANDOVERS, DataCopy)
+        applications = self._records.find_all(Application, keys.placement.prefix())
+        for application in applications:
+            for service in application.services:
+                key = f"{application.id}/{service.name}"
+                self._keys[application.project, application.name, service.name] = key
+                self._stored[key] = ServiceData(application, service.name)
+                self._read_service(key, handovers.pop(key, None))
+        for key in handovers:
+            self._records.note(HANDOVERS, key, None)
+        if self._known != before[1] and self._site.others is not None:
+            self._site.others.withhold(self._hides)
+        if (self._stored.keys(), self._known) != before:
+            self.on_change()
+
+    def _read_service(self, key: str, handover: DataCopy | None) -> None:
+        data = self._stored[key]
+        if handover is not None and handover.machine == self.machine:
+            data = data.remembering(handover)
+        if data.current:
+            self._known[key] = data
+        own = data.copy_on(self.machine)
+        self._records.note(HANDOVERS, key, own if own and own.taken_at and not own.is_outdated else None)
+        self._record_later(key)
+
+    # -- verdicts
+
+    def of(self, origin: ComposeOrigin, projects: Iterable[str]) -> ServiceData | None:
+        """Return the recorded data of a container's service; None also until Docker has shown the machine."""
+        return self._known.get(self._key(origin, projects)) if self.machine.id else None
+
+    def lacks_any(self, project: str) -> bool:
+        """Whether a service of a project must not start here."""
+        of_project = (data for data in self._known.values() if data.application.project == project)
+        return any(data.needs_handover(self.machine) for data in of_project)
+
+    def _hides(self, endpoint: Endpoint) -> bool:
+        if endpoint.host == self.machine.host or not (self._known and endpoint.names):
+            return False
+        network = self._records.find(Network, keys.network(endpoint.network))
+        network = network or self._site.engine.view.get(Network, endpoint.network)
+        return network is not None and any(data.hides(endpoint, network) for data in self._known.values())
+
+    def _key(self, origin: ComposeOrigin, projects: Iterable[str]) -> str:
+        known = (self._keys.get((project, origin.project, origin.service)) for project in projects)
+        return next(filter(None, known), "")
+
+    # -- recording
+
+    def note(self, container: Container, projects: Iterable[str]) -> None:
+        """Take an inspection. `projects`: those in which its application may be."""
+        if container.has_run and (key := self._key(container.origin, projects)):
+            self._containers.setdefault(key, {})[container.id] = container
+            self._record_later(key)
+        else:
+            self.forget(container.id)
+
+    def forget(self, id: str) -> None:
+        for key in [key for key, containers in self._containers.items() if id in containers]:
+            del self._containers[key][id]
+            self._record_later(key)
+
+    def _record_later(self, key: str) -> None:
+        if key in self._stored and self._updated(key, self._stored[key]) != self._stored[key]:
+            self._queue.add(key, self._record)
+
+    def _updated(self, key: str, data: ServiceData) -> ServiceData:
+        """Return a record with this host's facts."""
+        if key in self._known and (own := self._known[key].copy_on(self.machine)) and not own.is_outdated:
+            data = data.remembering(own)
+        containers = self._containers.get(key, {}).values()
+        paths = {path for container in containers for path in container.data_paths}
+        if not self.machine.id or not (paths or data.copies):
+            return data
+        return data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
+
+    async def _record(self, key: str) -> bool:
+        try:
+            await self._write(key)
+        except IntentError as error:
+            problem = f"the data of service {key.partition('/')[2]!r} is not recorded: {error}"
+            self._queue.report(key, self._record, [problem])
+            return False
+        self._queue.report(key, self._record, ())
+        return True
+
+    async def _write(self, key: str) -> None:
+        stored = self._stored.get(key)
+        if stored is None or (updated := self._updated(key, stored)) == stored:
+            return
+        is_new = stored.copy_on(self.machine) not in stored.current
+        if is_new and stored.service.is_refused_on(self.machine.host) and await self._runs_as_placed(stored):
+            if key in self._records.notes(HANDOVERS, DataCopy):
+                self._records.note(HANDOVERS, key, None)
+                self.read_records()
+            return
+        if updated.copy_on(self.machine) is None:
+            self._records.note(HANDOVERS, key, None)  # It would bring the record back.
+        applications = Intent(self._site.store, project=stored.application.project).applications
+        await applications.change_data(stored.application.id, stored.name, partial(self._updated, key))
+
+    async def _runs_as_placed(self, data: ServiceData) -> bool:
+        """Whether the service runs on one of its hosts. A misplaced copy yields to that."""
+        hosts = {*data.service.hosts}.intersection(await running_hosts(self._site.store, data))
+        if not (hosts and data.current):
+            return bool(hosts)
+        # A restored store still has the ports of a host that was retired since.
+        return bool((await self._site.store.get([keys.health(host) for host in hosts])).items)

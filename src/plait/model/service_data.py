@@ -1,0 +1,164 @@
+"""The machines that have a service's data, and the copies that may start and answer. Pure.
+
+Rule 1: the first machine that runs a service with data has that data. A new placement does not move it.
+Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
+Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
+Rule 4: beside a placed host that has the data, each further host of the placement may begin its own copy.
+Rule 5: a machine remembers its handover, and writes it again into a store from an older backup.
+
+`docs/design/applications.md` has the reasons.
+"""
+
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from msgspec.structs import replace
+
+from plait.model.applications import Application, ApplicationService, DataCopy, Machine
+from plait.model.entities import Endpoint, Network
+
+GUIDE = "docs/how-to/replace-server.md"
+_OF_THE_SYSTEM = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
+
+
+def is_data(kind: str, source: str) -> bool:
+    """Whether a writable mount keeps files for longer than its container."""
+    if kind != "bind":
+        return kind == "volume"
+    return not source.endswith(".sock") and not any(map(PurePosixPath(source).is_relative_to, _OF_THE_SYSTEM))
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceData:
+    """A service's part of its application. The methods that change it return a new one."""
+
+    application: Application
+    name: str
+
+    @property
+    def service(self) -> ApplicationService:
+        return self.application.service_named(self.name) or ApplicationService(name=self.name)
+
+    @property
+    def copies(self) -> list[DataCopy]:
+        return [copy for copy in self.application.data_copies if copy.service == self.name]
+
+    @property
+    def current(self) -> list[DataCopy]:
+        return [copy for copy in self.copies if not copy.is_outdated]
+
+    @property
+    def hosts(self) -> list[str]:
+        """The hosts of the current copies."""
+        return [copy.host for copy in self.current]
+
+    @property
+    def holder(self) -> DataCopy | None:
+        """The copy of rule 3: that of the placed host, or else a former host's."""
+        if len(self.service.hosts) != 1:
+            return None
+        return min(self.current, key=lambda copy: copy.host not in self.service.hosts, default=None)
+
+    @property
+    def is_left_behind(self) -> bool:
+        """Whether it has data, but on none of its hosts."""
+        return bool(self.current) and set(self.hosts).isdisjoint(self.service.hosts)
+
+    def copy_on(self, machine: Machine) -> DataCopy | None:
+        return next((copy for copy in self.copies if copy.machine == machine), None)
+
+    def whereabouts(self, machine: Machine) -> str:
+        """Return where the data is, for a message on a machine that lacks it."""
+        if machine.host in self.hosts and self.copy_on(machine) is None:
+            return f"the machine that was {machine.host} before"
+        return ", ".join(host for host in self.hosts if host != machine.host)
+
+    # -- verdicts
+
+    def needs_handover(self, machine: Machine) -> bool:
+        """Whether the service must not start on a machine, by rules 2 and 4."""
+        if not self.current or self.copy_on(machine) in self.current:
+            return False
+        is_further_host = machine.host in self.service.hosts and machine.host not in self.hosts
+        return self.is_left_behind or not is_further_host
+
+    def is_superseded(self, machine: Machine) -> bool:
+        """Whether a container that runs on a machine must not answer."""
+        if self.holder is not None:
+            return self.holder.machine != machine
+        if not self.service.hosts and self.copy_on(machine) is None:
+            return False  # It ran on several hosts before the first of them recorded its data.
+        return self.needs_handover(machine)
+
+    def hides(self, endpoint: Endpoint, network: Network) -> bool:
+        """Whether another host announces a superseded container. Endpoints show no machine, only a host."""
+        if network.project != self.application.project or not self._is_container(endpoint, network):
+            return False
+        known = (copy.machine for copy in self.copies if copy.host == endpoint.host)
+        return self.is_superseded(next(known, Machine(endpoint.host, "")))
+
+    def _is_container(self, endpoint: Endpoint, network: Network) -> bool:
+        """Compose names a container PROJECT-SERVICE-NUMBER, unless it has a `container_name`."""
+        name = self.name.lower()
+        matches = (re.fullmatch(rf"(.+)[-_]{re.escape(name)}[-_]\d+", own) for own in endpoint.names)
+        if projects := [match[1] for match in matches if match]:
+            return self.application.name.lower() in projects
+        service = self.service
+        if service.grant is None or network.name not in service.networks or name not in endpoint.names:
+            return False
+        return any(given.lower() in endpoint.names for given in service.grant.names)
+
+    # -- changes
+
+    def handed_to(self, machine: Machine, now: float) -> "ServiceData":
+        """Apply rule 2. The other hosts of the placement keep their copies."""
+        own = DataCopy(
+            service=self.name,
+            host=machine.host,
+            machine_id=machine.id,
+            paths=tuple(sorted({path for copy in self.current for path in copy.paths})),
+            taken_at=max(int(now), self._last_taken_at + 1),
+        )
+        return self._with_copy(own, staying=self.service.hosts)
+
+    def remembering(self, own: DataCopy) -> "ServiceData":
+        """Apply rule 5."""
+        if own.taken_at <= self._last_taken_at:
+            return self
+        return self._with_copy(own, staying=self.service.hosts if own.host in self.service.hosts else ())
+
+    def observed(self, machine: Machine, paths: Collection[str], *, runs: bool) -> "ServiceData":
+        """Apply rules 1 and 4 to the containers that have run on a machine, with data at `paths`."""
+        is_placed = machine.host in self.service.hosts
+        if self.is_superseded(machine) or not (runs or (is_placed and paths)):
+            return self
+        if not paths:  # A new version has no volume any more.
+            others = [copy for copy in self.copies if copy.machine != machine]
+            return self._with_copies(others if any(not copy.is_outdated for copy in others) else ())
+        own = self.copy_on(machine) or DataCopy(service=self.name, host=machine.host, machine_id=machine.id)
+        if own.is_outdated and not runs:
+            return self
+        is_alone = runs and self.service.hosts == (machine.host,)
+        own = replace(own, paths=tuple(sorted(paths)), is_outdated=False)
+        return self._with_copy(own, staying=() if is_alone else self.hosts)
+
+    @property
+    def _last_taken_at(self) -> int:
+        return max((copy.taken_at for copy in self.copies), default=0)
+
+    def _with_copy(self, own: DataCopy, *, staying: Collection[str]) -> "ServiceData":
+        """Replace a host's copy. Those of all hosts that are not `staying` become outdated."""
+        copies = [own]
+        for copy in self.copies:
+            if copy.host != own.host:
+                copies.append(copy if copy.host in staying else replace(copy, is_outdated=True))
+        return self._with_copies(copies)
+
+    def _with_copies(self, copies: Iterable[DataCopy]) -> "ServiceData":
+        if self.application.service_named(self.name) is None:
+            return self
+        others = (copy for copy in self.application.data_copies if copy.service != self.name)
+        ordered = sorted((*others, *copies), key=lambda copy: (copy.service, copy.host))
+        return ServiceData(replace(self.application, data_copies=tuple(ordered)), self.name)
